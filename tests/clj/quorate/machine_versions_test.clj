@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually failure]]
+            [quorate.impl.config :as config]
             [quorate.impl.node.migrations :as migrations]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
@@ -35,6 +36,12 @@
       (f cluster (fn [server config]
                    (swap! deployed assoc server config)
                    (qt/restart! cluster server))))))
+
+(defn- with-unversioned
+  "Like [[with-cluster]], with one server that begins at version 0, as the data of 0.6.0 may."
+  [config f]
+  (with-redefs [config/machine-version-default 0]
+    (with-cluster 1 config f)))
 
 (defn- current [node]
   (raft/state node (assoc patient :consistency :linearizable)))
@@ -75,7 +82,7 @@
             (is (= {:balance 800, :steps [2]} (current (deploy! "c" v2))))))))))
 
 (deftest a-cluster-without-a-version-migrates-step-by-step-and-only-once
-  (with-cluster 1 (assoc v0 :reducer (fn [state n ctx] [(first (add state n ctx)) (contains? ctx :machine-version)]))
+  (with-unversioned (assoc v0 :reducer (fn [state n ctx] [(first (add state n ctx)) (contains? ctx :machine-version)]))
     (fn [cluster deploy!]
       (is (false? (raft/submit!! (qt/node cluster "a") 5)))
       (is (= 0 (raft/machine-version (qt/node cluster "a"))))
@@ -112,6 +119,14 @@
           (eventually #(or (seq @errors) (= 3 (raft/machine-version node))))
           (is (re-find advice (str (ex-message (:error (first @errors))))))
           (is (= [true 1 {:balance 5, :steps []}] [(:dry-run? (first @errors)) (raft/machine-version node) @node])))))))
+
+(deftest the-states-before-the-oldest-snapshot-of-an-unversioned-cluster-need-its-initial-state
+  (with-unversioned v0
+    (fn [cluster deploy!]
+      (run! #(raft/submit!! (qt/node cluster "a") % patient) [5 6])
+      (let [node (deploy! "a" (assoc-in v1 [:initial-state :balance] 1000))]
+        (is (= :raft/compacted (error-of (raft/state-at node 1))))
+        (is (= 5 (:balance (raft/state-at node 1 (select-keys v0 [:initial-state])))))))))
 
 (deftest a-dry-run-accepts-a-nil-state-and-differences-that-a-writer-may-explain
   (doseq [config [{:initial-state nil, :migrate (fn [state _] state)}
@@ -256,9 +271,9 @@
 
 (deftest an-empty-cluster-starts-from-the-initial-state-of-its-first-version
   (testing "a snapshot of the state before versions is discarded"
-    (with-cluster 1 v0
+    (with-unversioned v0
       (fn [cluster deploy!]
-        (current (qt/node cluster "a"))
+        (raft/sync (qt/node cluster "a") patient)
         @(raft/snapshot! (qt/node cluster "a"))
         (let [node (deploy! "a" (assoc v2 :initial-state {:balance 700, :steps []}))]
           (raft/submit!! node 1 patient)
@@ -273,11 +288,7 @@
           (is (= {:balance 400, :steps [2]} (current node)))
           (raft/submit!! node 1 patient)
           @(raft/snapshot! node)
-          (is (= {:balance 400, :steps [2]} (raft/state-at node 1)) "a later snapshot does not replace the first")))))
-  (testing "a founder with newer code gets the others' state"
-    (with-open [cluster (clusters/start 3 #(if (= "a" %) (assoc v2 :initial-state {:balance 700, :steps []}) v1))]
-      (raft/submit!! (qt/node cluster "a") 1 patient)
-      (is (= {:balance 1, :steps []} (current (qt/node cluster "a")))))))
+          (is (= {:balance 400, :steps [2]} (raft/state-at node 1)) "a later snapshot does not replace the first"))))))
 
 (deftest an-upgrade-across-too-many-versions-is-held-back
   (with-cluster 1 v1

@@ -54,7 +54,7 @@
     (fn [directory]
       (let [errors (atom [])]
         (with-open [node (start directory #(throw (ex-info "Obsolete" {})) {:error-fn #(swap! errors conj %)})]
-          (is (str/includes? (:message (failure (raft/state node))) "could not be loaded"))
+          (is (str/includes? (:message (failure (raft/state node))) "fails while installing a snapshot"))
           (is (= :snapshot (:where (eventually #(first @errors))))))))))
 
 (deftest a-new-server-that-cannot-load-the-snapshot-that-it-was-sent-has-no-state
@@ -79,7 +79,7 @@
             (add-watch node :k (fn [_ _ _ new] (swap! changes conj new)))
             (is (deref failed 60000 false))
             (is (= :raft/unavailable (error-of @node)))
-            (is (re-find #"could not be loaded" (str (:message (failure (raft/state node))))))
+            (is (re-find #"fails while installing a snapshot" (str (:message (failure (raft/state node))))))
             (is (re-find #"fails while installing a snapshot" (eventually #(:out-of-service (raft/status node)))))
             (reset! broken? false)
             (eventually #(not (:out-of-service (raft/status node))))

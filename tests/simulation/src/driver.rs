@@ -2,6 +2,7 @@
 //! happen, and every node runs its tasks.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use quorate_engine::node::{LeaderEvent, Role};
@@ -105,9 +106,10 @@ pub struct Run<'a> {
 /// Runs `plan`, with files below `root`, an empty directory. Fails as the file system does.
 pub fn run(plan: &Plan, root: &Path) -> std::io::Result<Report> {
     panics::watch();
-    let outcome = Run::new(plan, root).and_then(Run::go);
+    let outcome = catch_unwind(AssertUnwindSafe(|| Run::new(plan, root).and_then(Run::go)));
+    let unseen = panics::take();
     panics::stop();
-    outcome
+    outcome.unwrap_or_else(|_| panic!("The simulation itself failed in seed {}: {}", plan.seed, unseen.join("\n")))
 }
 
 impl<'a> Run<'a> {

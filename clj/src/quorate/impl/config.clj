@@ -239,7 +239,7 @@
   (when (and (:query config) (nil? reducer))
     (refuse! :query ":query needs a :reducer, whose state it reads.")))
 
-(def ^:const machine-version-default "The version of a reducer that names none." 1)
+(def machine-version-default "The version of a reducer that names none." 1)
 
 (defn- check-version [{:keys [machine machine-version reducer migrate]}]
   (when (and machine machine-version)

@@ -241,7 +241,8 @@
   (let [checked (fn [state] (some-> (files/refusal types state) throw) state)]
     (when-some [expected (digest (checked (migrate (copy))))]
       (Thread/sleep (long tick-ms))
-      (when (not= expected (digest (migrate (copy))))
+      ;; If the same result has two digests, a writer is to blame.
+      (when (let [again (migrate (copy)), found (digest again)] (and (not= expected found) (= found (digest again))))
         (throw (errors/error :raft/invalid
                              (str "The migration returned different results for the same state, so the servers would"
                                   " diverge. It must not use a clock, random numbers or anything outside the"

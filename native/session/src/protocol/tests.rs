@@ -199,7 +199,7 @@ async fn other_protocols_are_named() {
         (b"HTTP/1.1 400 Bad Request\r\n", "an HTTP port"),
         (&[21, 3, 3, 0, 2, 2, 50], "TLS"),
         (&[4, 0, 0, 0, 3, 0, 0, 11], "a Raft port"),
-        (&[4, 0, 0, 0, 64, 3, 0, 0], "version 3 is not supported"),
+        (&[4, 0, 0, 0, 64, 4, 0, 0], "version 4 is not supported"),
         (b"SSH-2.0-OpenSSH\r\n", "not a Quorate client port"),
     ];
     for (input, expected) in cases {

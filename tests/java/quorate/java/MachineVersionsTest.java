@@ -100,7 +100,9 @@ class MachineVersionsTest {
             assertEquals(
                     QuorateException.Reason.UNAVAILABLE,
                     assertThrows(QuorateException.class, c::current).reason());
-            assertEquals(new Account(0), c.local());
+            assertEquals(
+                    QuorateException.Reason.UNAVAILABLE,
+                    assertThrows(QuorateException.class, c::local).reason());
             assertTrue(cluster.node("a").cluster().outOfService().isEmpty());
             assertEquals(Set.of("c"), errors.keySet());
         }
@@ -114,7 +116,7 @@ class MachineVersionsTest {
             Instant before = Instant.now().minusSeconds(60);
             Context one = cluster.node("a").submit(1L).get();
             Context two = cluster.node("a").submit(1L).get();
-            assertEquals(List.of(0L, 1L, 2L), List.of(one.machineVersion(), one.index(), two.index()));
+            assertEquals(List.of(1L, 1L, 2L), List.of(one.machineVersion(), one.index(), two.index()));
             assertTrue(one.term() > 0 && one.time().isAfter(before));
             assertTrue(one.seed() != two.seed() && !one.id().equals(two.id()));
         }

@@ -182,6 +182,10 @@ impl Run<'_> {
 
     /// Starts the probes for all that must work while writes are refused.
     fn start_probes_without_room(&self, probes: &Probes, promise: &Promise) {
+        // After a violation, nothing is promised.
+        if promise.servers.is_empty() {
+            return;
+        }
         let users = self.writers(&promise.servers);
         for user in users.iter().copied() {
             let id = |service, group| Id { service, user, group };
