@@ -30,7 +30,7 @@ import quorate.java.Status;
 /** The server of {@code outbox_server.clj}, in Java. */
 public final class OutboxServer {
     /** What an entry takes, so that a replay lasts long enough to be seen. */
-    private static final Duration WORK = Duration.ofMillis(2);
+    private static final Duration WORK = Duration.ofMillis(5);
     /** How often the sender looks at the outbox without being woken. */
     private static final long RETRY_MS = 250;
 

@@ -12,7 +12,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private work-ms "What an entry takes, so that a replay lasts long enough to be seen." 2)
+(def ^:private work-ms "What an entry takes, so that a replay lasts long enough to be seen." 5)
 (def ^:private retry-ms "How often the sender looks at the outbox without being woken." 250)
 (def ^:private half-heap-bytes (* 128 1024 1024))
 

@@ -229,8 +229,9 @@
   (fn [run] (under-load run #(fault! run))))
 
 (def ^:private faults
-  [["growth from one server" (loaded grow!)]
-   ["kill -9" (loaded crash-all!)]
+  [["kill -9 of the only server" (loaded #(restart! % "a"))]
+   ["growth from one server" (loaded grow!)]
+   ["kill -9 of all servers" (loaded crash-all!)]
    ["an OutOfMemoryError on one server" (loaded exhaust-heap!)]
    ["a hung entry" (loaded hang!)]
    ["a changed initial state" (loaded change-initial-state!)]
@@ -247,7 +248,7 @@
              :running   (atom {}), :processes (atom [])
              :ids       (atom 0), :confirmed (atom nil), :answers (atom {}), :reads (atom []), :earlier (atom nil)}]
     (run! #(start! run %) servers)
-    (dotimes [_ 30] (pay-until-confirmed! run "a"))
+    (dotimes [_ 50] (pay-until-confirmed! run "a"))
     (check-history! run)
     (doseq [[fault fault!] faults]
       (testing fault
