@@ -27,7 +27,8 @@
 (def ^:private calm-ms "Time between two replacements, under load." 3000)
 (def ^:private ready-seconds "Time limit for a server to see a quorum; generous, since the processors may be busy." 400)
 (def ^:private settle-seconds "Time limit for the voters and the cluster version." 60)
-(def ^:private cluster-version "That of both releases, so a server can go back at any time." 4)
+(def ^:private old-cluster-version "It stays until the last server is upgraded, so that the others can go back." 4)
+(def ^:private new-cluster-version 5)
 
 (def ^:private session-ms "The clients' session timeout: the default." 10000)
 
@@ -170,11 +171,17 @@
                (str (max (count doubled) (count modified)) " (" (count there) " of " (count revisions) " keys)"))))))
 
 (defn- check-downgrade
-  "The last release must serve from a directory of the upgraded cluster."
-  [old server]
+  "The last release must refuse a directory of the upgraded cluster, and leave it intact."
+  [old new {:keys [variables] :as server}]
   (process/terminate server)
-  (let [found (:text (http/fetch (wait-ready (launch old (:variables server))) "/last"))]
-    (check (= "mark" found) "the last release can rejoin" found)))
+  (let [refused (launch old variables)
+        status  (process/wait-exit refused ready-seconds)
+        message (re-find #"(?i).*(?:newer|format).*" (process/err-text refused))]
+    (check (and status (not= 0 status) message) "the last release refuses the upgraded directory"
+           (or message (process/report refused)))
+    (process/kill-9 refused))
+  (let [found (:text (http/fetch (wait-ready (launch new variables)) "/last"))]
+    (check (= "mark" found) "the new release then rejoins" found)))
 
 (defn status [server]
   (-> (http/fetch server "/_node") :text edn/read-string :status))
@@ -193,7 +200,7 @@
         (check (<= elections 1) (str "elections while " stage) elections))
       (check-clients-work both (str "after " stage)))))
 
-(defn- check-cluster [servers stage]
+(defn- check-cluster [servers cluster-version stage]
   (let [found #(mapv (comp (juxt :level (fn [{:keys [members]}] (count (filter :voter members)))) status) servers)]
     (check (clusters/in-time? settle-seconds #(every? #{[cluster-version 3]} (found)))
            (str "the cluster version and the voters " stage) (found))))
@@ -202,7 +209,7 @@
   (let [ports   (clusters/server-ports 3)
         servers (atom (mapv wait-ready (mapv #(launch old (clients/with-port (nodes/variables folder ports %)))
                                              ports)))
-        _       (check-cluster @servers "before the upgrade")
+        _       (check-cluster @servers old-cluster-version "before the upgrade")
         _       (mark! (first @servers) "/first")
         _       (System/setProperty "quorate.library" (:library new))
         stop?   (atom false)]
@@ -214,7 +221,7 @@
         (try
           (check-clients-work both "before the upgrade")
           (replace-all old new servers both)
-          (check-cluster @servers "after the upgrade")
+          (check-cluster @servers new-cluster-version "after the upgrade")
           ;; Long enough for a session to expire, should the new servers not renew it.
           (Thread/sleep (long (+ session-ms calm-ms)))
           (check-clients-work both "after the upgrade")
@@ -226,7 +233,7 @@
         (let [written (into {} (map deref) load)]
           (mark! (first @servers) "/last")
           (check-writes pool @servers written (stored-revisions store)))))
-    (check-downgrade old (first @servers))))
+    (check-downgrade old new (first @servers))))
 
 (defn run-and-exit
   "Calls `(scenario old new folder pool)` with the releases that the command line gives, each as its library and class

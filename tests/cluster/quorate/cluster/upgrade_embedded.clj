@@ -49,8 +49,8 @@
       (finally
         (run! #((:stop! %)) (vals @running))))))
 
-(defn- upgrade-ledger! [releases]
-  (rolling-ledger/check! #(launch! "quorate.released.ledger" (releases %1) %2)))
+(defn- upgrade-ledger! [releases kind]
+  (rolling-ledger/check! kind #(launch! "quorate.released.ledger" (releases %1) %2)))
 
 (defn- failures
   "Runs `f`, prints how many of its checks passed, and returns the number of the others."
@@ -69,5 +69,6 @@
   (let [releases (zipmap [:old :new] (for [[library classpath] (partition 2 args)]
                                        {:library library, :classpath classpath}))
         failed   (+ (failures "Queues, logs and locks" #(clusters/with-directory (partial upgrade-stores! releases)))
-                    (failures "A reducer" #(upgrade-ledger! releases)))]
+                    (reduce + (for [kind rolling-ledger/kinds]
+                                (failures (:title kind) #(upgrade-ledger! releases kind)))))]
     (System/exit (min 1 failed))))
