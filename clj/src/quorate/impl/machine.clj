@@ -142,8 +142,8 @@
 (def ^:private ^:const causes-max "How many causes of an exception are searched; they may form a cycle." 100)
 
 (defn- stop-when-jvm-failed!
-  "Throws ex-info if the entry `e` failed with an error of the JVM. Before the index `strict-from`, an AtomicLong, entries
-  were logged when that was their result."
+  "Throws ex-info if the entry `e` failed with an error of the JVM. Before the index `strict-from`, an AtomicLong,
+  entries were logged when that was their result."
   [{:keys [^AtomicLong strict-from]} ^Entry e t]
   (when (and strict-from (>= (.-index e) (.get strict-from)))
     (when-let [error (->> (iterate ex-cause t) (take-while some?) (take causes-max) (filter of-this-process?) first)]
