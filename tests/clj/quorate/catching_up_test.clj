@@ -74,7 +74,7 @@
          @(raft/snapshot! node))
        (let [node (raft/start (merge (config directory) reducer {:readers {'test/slow (fn [x] @resume x)}}))]
          (try
-           (is (eventually #(raft/leader? node)))
+           (is (eventually #(= :leader (:role (raft/status node)))))
            (is (re-find #"^This server is still loading a snapshot"
                         (ex-message (failure #(raft/sync node {:timeout-ms 200})))))
            (is (< (:index (raft/raft-state node)) (:latest-index (raft/raft-state node))))

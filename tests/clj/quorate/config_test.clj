@@ -81,7 +81,7 @@
     (is (= [500 100 4000 "raftlog/" true]
            ((juxt :timeout-ms :heartbeat-ms :default-command-timeout :log-directory :forward?) config)))
     (is (= {:heartbeat-ms 100, :election-timeout-ms 500, :forward true, :machine :hosted, :machine-name "reducer"
-            :engine :node, :name "a"}
+            :machine-version 1, :engine :node, :name "a"}
            (dissoc (config/for-engine (config/checked (-> single (dissoc :state-machine) (assoc :reducer (fn [_ _ _])))))
                    :servers :data-dir))))
   (is (= 500 (:timeout-ms (config/checked (assoc single :timeout-ms nil)))) "nil counts as not given"))

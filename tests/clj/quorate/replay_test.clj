@@ -4,9 +4,9 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.machine.digests :as digests]
+            [quorate.impl.machine.past :as past]
             [quorate.impl.replay.recording :as recording]
             [quorate.kv :as kv]
-            [quorate.impl.replay.history :as history]
             [quorate.raft :as raft]
             [quorate.replay :as replay])
   (:import (clojure.lang ExceptionInfo)
@@ -147,9 +147,9 @@
      (with-node (config directory {})
        (fn [node]
          (fill! node 1 3)
-         (let [page!  @#'history/page!
+         (let [page!  @#'past/page!
                purges (atom 2)]
-           (with-redefs [history/page! (fn [& arguments]
+           (with-redefs [past/page! (fn [& arguments]
                                          (if (neg? (swap! purges dec))
                                            (apply page! arguments)
                                            (throw (ex-info "The log was purged." {:error :raft/compacted}))))]

@@ -143,7 +143,8 @@
         (machine/digest-failed! m t)
         (is (re-find explanation (str (ex-message (snapshot-failure m (io/file root "bad"))))))))
     (testing "a state machine"
-      (let [items (nested-lazily)]
+      ;; Its thread has a stack that only endless nesting overflows.
+      (let [items ((fn endless [] (lazy-seq (seq (endless)))))]
         (with-single [node (io/file root "node") {:snapshot-reify   (fn [] items)
                                                   :snapshot-write   (fn [file value] (spit file (pr-str value)))
                                                   :snapshot-install (fn [_ _])}]

@@ -158,13 +158,12 @@
       (doto (.directory (.toPath directory)))
       .open))
 
-(deftest a-java-codec-that-makes-keys-equal-keeps-the-log
+(deftest a-java-state-keeps-the-types-of-its-keys
   (in-directory [root]
     (let [failures (vec (repeatedly 2 #(with-open [state (java-tally root)]
                                          (run! (fn [rating] @(.submit state rating)) ratings)
                                          (snapshot-failure (.unwrap state)))))]
-      (is (nil? (first failures)))
-      (is (re-find #"cannot be read back" (str (second failures)))))
+      (is (= [nil nil] failures) "a Float that came back as a Double would now be there twice"))
     (with-open [state (java-tally root)]
       (is (= 20 (reduce + (vals (.current state))))))))
 

@@ -30,8 +30,8 @@
 
 (def latest "The folder of the release whose programs must keep working." (last (releases)))
 
-(def cluster-version "What every stored cluster must reach." 4)
-(def data-format "That of a directory with [[cluster-version]]." 6)
+(def cluster-version "What every stored cluster must reach." 5)
+(def data-format "That of a directory with [[cluster-version]]." 7)
 
 (defn format-of
   "The format number of a data directory."

@@ -65,7 +65,8 @@
          (:timeout-ms :ttl-ms :within-ms :retry-ms :delay-ms)                              30000
          (:limit :from-revision :from :to :permits :attempts :threads :seed :seeds)        1
          (:if-absent? :if-exists? :keys-only? :prefix? :reverse? :sorted? :while-alive?)   true
-         (:if-revision :initial-state :machine-version)                                    0
+         (:if-revision :initial-state)                                                     0
+         :machine-version                                                                  1
          (:meta :readers :writers)                                                         {}
          (:id :note :dead)                                                                 (fresh)
          :after       (if (= 'quorate.kv/raw-scan f) (byte-array 1) "k")
