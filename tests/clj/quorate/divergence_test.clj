@@ -4,6 +4,7 @@
             [clojure.test :refer [deftest is]]
             [quorate.backup :as backup]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.raft :as raft]))
 
 (set! *warn-on-reflection* true)
@@ -83,8 +84,7 @@
          :snapshot-install (fn [state _index] (reset! sum state))
          :snapshot-xfer    (fn [_state _server])))
 
-;; A restart used to clear the only trace of the exception, and the advice was rebuild!, which is refused.
-(deftest the-advice-for-a-state-machine-that-threw-on-one-server-works
+(defn- follow-the-advice! []
   (let [configs (atom {})
         sums    (atom {})
         running (atom {})
@@ -124,3 +124,9 @@
         (is (agreed? @running 5))
         (is (eventually (fn [] (everywhere? @running #(= [[] nil nil] ((juxt :diverged :problem :warning) %))))))
         (is (= [120 120 120] (map deref (vals @sums))))))))
+
+;; A restart used to clear the only trace of the exception, and the advice was rebuild!, which is refused.
+(deftest the-advice-for-a-state-machine-that-threw-on-one-server-works
+  ;; As with source-style functions, which never hand over the state.
+  (with-redefs [user-snapshots/reified? (constantly false)]
+    (follow-the-advice!)))

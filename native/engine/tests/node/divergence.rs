@@ -59,9 +59,12 @@ impl Frozen for Sum {
     }
 }
 
+/// A reducer at version 0, whose divergence is only reported. `machine_versions` has those that go out of service.
 fn start(cluster: &mut Cluster, name: &str, wrong_at: Option<u64>) {
     let machine = Machine::Own(Box::new(Sum { sum: 0, wrong_at }));
-    let node = Node::start_with(cluster.config(name), machine, Arc::new(Events::default())).unwrap();
+    let mut config = cluster.config(name);
+    config.machine_name = Some(quorate_engine::config::REDUCER.into());
+    let node = Node::start_with(config, machine, Arc::new(Events::default())).unwrap();
     cluster.nodes.insert(name.into(), node);
 }
 

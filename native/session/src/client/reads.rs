@@ -2,8 +2,8 @@
 //!
 //! Reads of the same partitions form a lane. No lane can fill the window, so a dead partition delays only its own.
 //!
-//! Queries of an application's state machine linger until they are as many as those in flight, or for [`GATHER`] after
-//! the last were sent. Otherwise they trickle in, and the servers spend most of their time on barriers for a few each.
+//! Queries of an application's state machine linger until they are as many as those in flight, or for [`GATHER`] at
+//! most. Otherwise they trickle in, and the servers spend most of their time on barriers for a few each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -76,6 +76,9 @@ impl Reads {
     pub fn push(&mut self, routes: &Routes, query: Query, lingers: bool) -> bool {
         self.lanes.entry(lane_of(routes, &query)).or_default().unsent.insert(query.id, query);
         self.lingering += usize::from(lingers);
+        if lingers && self.lingering == 1 {
+            self.linger_until = Some(Instant::now() + GATHER);
+        }
         // The first one sets the timer.
         self.lingering == 1 || !self.wait_for_more()
     }
@@ -116,9 +119,7 @@ impl Reads {
         if self.linger_until.is_some_and(|until| now < until) && self.wait_for_more() {
             return taken;
         }
-        if mem::take(&mut self.lingering) > 0 {
-            self.linger_until = Some(now + GATHER);
-        }
+        self.lingering = 0;
         // A lane leaves as much of the window free as it uses.
         let has_room = |all: usize, own: usize| match own {
             _ if routes.partitions() == 0 => all < self.window,

@@ -54,6 +54,13 @@ impl Core {
         self.waits_to_start().map(refusal).map_or(Ok(()), Err)
     }
 
+    /// Which members keep a new cluster from starting, and why, if any do.
+    pub fn waits_for_founders(&self) -> Option<String> {
+        let is_new = self.applier.marks.borrow().replayed_at.is_some() && self.applier.progress.borrow().is_empty();
+        let is_blocked = !self.upgrade.blockers.lock().is_empty();
+        (is_new && is_blocked).then(|| self.waits_to_start())?
+    }
+
     /// Why the machine's state may still be that of its own code rather than the cluster's, if so.
     pub fn waits_to_start(&self) -> Option<String> {
         if !self.submission_needs().machine_started {

@@ -48,6 +48,7 @@ pub fn status(core: &Core) -> Status {
     let view = core.leadership.borrow().clone();
     let progress = *core.applier.progress.borrow();
     let waiting_for = core.diagnostics.waiting_for.lock().clone();
+    let waiting_for = waiting_for.or_else(|| core.waits_for_founders());
     let history = *core.diagnostics.history.lock();
     let election = *core.diagnostics.last_election.lock();
     let space = core.space.assessment().filter(|_| core.config.group.is_none());
