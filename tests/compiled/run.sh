@@ -48,9 +48,9 @@ no_class_is_missing() {
 # Maven would put JUnit on the module path, where the tests of a module that requires quorate cannot read it.
 junit_is_apart() {
     jar tf "$junit" | grep -x quorate/java/junit/ClusterExtension.class
-    (jar tf "$library" && jar --describe-module --file "$library") >"$work/module"
-    grep -x 'exports quorate.java' "$work/module"
-    ! grep junit "$work/module"
+    (jar tf "$library" && jar --describe-module --file "$library") >"$work/contents"
+    grep -x 'exports quorate.java' "$work/contents"
+    ! grep junit "$work/contents"
 }
 
 cat >"$work/store.clj" <<END

@@ -474,8 +474,8 @@
   other watches; its exceptions go to `:error-fn`. Watches end with `remove-watch` or [[close]].
 
   Throws ex-info `:raft/invalid` for a node without a reducer, and like `sync`. Throws `:raft/unavailable` until the
-  node has the cluster's state and has replayed its log, and while its state is known to be wrong; watches are not called
-  meanwhile. An explicit `:consistency :local` still reads a wrong state, for diagnosis."
+  node has the cluster's state and has replayed its log, and while its state is known to be wrong; watches are not
+  called meanwhile. An explicit `:consistency :local` still reads a wrong state, for diagnosis."
   ([node] (state node nil))
   ([node opts]
    (let [rt   (state-ref/with-reducer (runtime node))

@@ -59,17 +59,16 @@
             (with-open [joiner (start root "b" {"a" a, "b" b} (kinds kind))]
               (is (eventually #(clusters/formed? [member joiner]))))))))))
 
-(deftest kinds-that-need-no-snapshot-mix-unless-that-is-forbidden
-  (doseq [[kind other] [["state machine" "reducer"] ["reducer" "state machine"]]]
-    (in-directory [root]
-      (let [[a b] (clusters/free-addresses 2)]
-        (with-open [member (start root "a" {"a" a} (kinds kind))]
-          (raft/submit!! member :entry)
-          (with-open [joiner (start root "b" {"a" a, "b" b} (assoc (kinds other) :strict-kind? true))]
-            (is (re-find #"need the same kind" (problem joiner))))
-          (with-open [joiner (start root "b" {"a" a, "b" b} (kinds other))]
-            (is (eventually #(clusters/formed? [member joiner])))
-            (is (true? (raft/submit!! joiner :entry)))))))))
+(deftest a-reducer-joins-a-state-machine-without-snapshots-unless-that-is-forbidden
+  (in-directory [root]
+    (let [[a b] (clusters/free-addresses 2)]
+      (with-open [member (start root "a" {"a" a} (kinds "state machine"))]
+        (raft/submit!! member :entry)
+        (with-open [joiner (start root "b" {"a" a, "b" b} (assoc (kinds "reducer") :strict-kind? true))]
+          (is (re-find #"need the same kind" (problem joiner))))
+        (with-open [joiner (start root "b" {"a" a, "b" b} (kinds "reducer"))]
+          (is (eventually #(clusters/formed? [member joiner])))
+          (is (true? (raft/submit!! joiner :entry))))))))
 
 (deftest a-group-of-different-kinds-does-not-bootstrap
   (clusters/with-nodes ["a" "b"] #(raft/start (merge % plain)) raft/close

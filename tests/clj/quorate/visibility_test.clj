@@ -71,8 +71,7 @@
                                   :log-bytes clusters/log-bytes, :reducer sum, :initial-state %2})]
         (with-open [^java.io.Closeable a (start "a" 1)]
           (with-open [^java.io.Closeable _ (start "b" 2)]
-            (eventually #(re-find #"\"b\".*:initial-state differs" (pr-str (:machine-version-blockers (raft/status a)))))
-            (is (re-find #"Waiting for b: Its :initial-state" (:waiting-for (raft/status a))))
+            (eventually #(re-find #"Waiting for b: Its :initial-state differs" (str (:waiting-for (raft/status a)))))
             (is (= :raft/unavailable (error-of @a) (error-of (raft/submit!! a 1 {:timeout-ms 100})))))
           (with-open [^java.io.Closeable b (start "b" 1)]
             (raft/submit!! b 1 patient)

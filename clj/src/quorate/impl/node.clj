@@ -492,7 +492,8 @@
         samples (for [{:keys [machine config ^AtomicLong failed-entries]}
                       (cons rt (map :quorate.raft/runtime (vals @(:groups rt))))
                       :when machine]
-                  (str metric (some->> (config/group config) (format "{group=\"%s\"}")) " " (.get failed-entries) "\n"))]
+                  (str metric (some->> (config/group config) (format "{group=\"%s\"}"))
+                       " " (.get failed-entries) "\n"))]
     (when (seq samples)
       (apply str "# HELP " metric " Entries on which the application's state machine threw since this server's start.\n"
              "# TYPE " metric " counter\n" samples))))

@@ -201,7 +201,8 @@ class StateTest {
         CompletableFuture<Integer> encoded = new CompletableFuture<>();
         Codec<Items> plain = Codec.record(Items.class);
         Codec<Items> slow = Codec.of(plain::decode, items -> {
-            if (Thread.currentThread().getName().startsWith("quorate-digest")) {
+            // The initial state is encoded too, for the first snapshot.
+            if (items.all().isEmpty() || Thread.currentThread().getName().startsWith("quorate-digest")) {
                 return plain.encode(items);
             }
             encoding.countDown();

@@ -69,8 +69,8 @@
       :else          written)))
 
 (defn- bypassed?
-  "True if instances of `c` may be collections, which only the strict rules hash by their writer. A writer may leave parts
-  out, such as a cache, so the digest of the collection itself can change with a restart."
+  "True if instances of `c` may be collections, which only the strict rules hash by their writer. A writer may leave
+  parts out, such as a cache, so the digest of the collection itself can change with a restart."
   [^Class c]
   (or (.isInterface c)
       (= Object c)

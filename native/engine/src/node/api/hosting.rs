@@ -71,8 +71,8 @@ impl Node {
         Visibility::of(&self.core, applied)
     }
 
-    /// Takes this replica out of service while its host recovers from a failure of its own, or with `None` puts it back.
-    /// `cause` is as for [`Node::stop_applying`].
+    /// Takes this replica out of service while its host recovers from a failure of its own, or with `None` puts it
+    /// back. `cause` is as for [`Node::stop_applying`].
     pub fn set_failing(&self, cause: Option<&str>) {
         self.core.applier.service.set_failing(cause);
     }

@@ -190,8 +190,8 @@ impl Divergence {
         }
     }
 
-    /// Whether the digests of an application's state machine may take a server out of service. A reducer's may not before
-    /// its first version, since records count by class until then.
+    /// Whether the digests of an application's state machine may take a server out of service. A reducer's may not
+    /// before its first version, since records count by class until then.
     pub fn can_confirm(&self, is_reducer: bool) -> bool {
         let basis = self.basis.lock();
         basis.machine_version > 0 || basis.is_strict() && !is_reducer
