@@ -40,9 +40,9 @@
       (raw/status (raw/receive socket)))))
 
 (defn- jobs!
-  "Takes all jobs of the queue."
-  [server]
-  (vec (for [{:keys [status text location]} (repeatedly 1000 #(api/call server "POST /_queues/q/take"))
+  "Takes all jobs of `queue`."
+  [server queue]
+  (vec (for [{:keys [status text location]} (repeatedly 1000 #(api/call server (str "POST /_queues/" queue "/take")))
              :while (not= 204 status)]
          (do (is (= [200 204] [status (api/status server (str "DELETE " location))]))
              text))))
@@ -51,7 +51,7 @@
   (api/with-shared-server [_ server]
     ;; Each body would also be valid without its later pieces.
     (doseq [[line pieces stored] [["PUT /k" ["first" "second" "third"] #(api/text server "GET /k")]
-                                  ["POST /_queues/q" ["first" "second" "third"] #(jobs! server)]
+                                  ["POST /_queues/q" ["first" "second" "third"] #(jobs! server "q")]
                                   ["POST /_logs/l" ["first" "second"] #(api/text server "GET /_logs/l")]
                                   ["POST /_keys" (map #(str "{\"key\":\"b" % "\",\"value\":\"v\"}\n") [1 2])
                                    #(:keys (api/data server "GET /_keys?prefix=b"))]]
@@ -73,12 +73,13 @@
         (is (#{200 201} (cut! server request :half-close)) request))
       (is (not= before (stored))))))
 
+;; The uploads of closed connections may be stored after this test has ended, so it has a key and a queue of its own.
 (deftest an-upload-that-ends-in-its-trailers-is-stored-whole-or-rejected
   (api/with-shared-server [_ server]
-    (doseq [[line take!] [["PUT /k" #(let [{:keys [status text]} (api/call server "GET /k")]
-                                       (api/call server "DELETE /k")
+    (doseq [[line take!] [["PUT /late" #(let [{:keys [status text]} (api/call server "GET /late")]
+                                       (api/call server "DELETE /late")
                                        (if (= 200 status) [text] []))]
-                          ["POST /_queues/q" #(jobs! server)]]
+                          ["POST /_queues/late" #(jobs! server "late")]]
             :let [{:keys [request complete-at]} (chunked line ["first" "second"])
                   texts                         (map #(subs request 0 %) (range complete-at (inc (count request))))]]
       (doseq [text texts]
@@ -95,4 +96,4 @@
         (is (= 415 (send method uri {"content-length" "11"} (part cut))))
         (is (= 400 (send method uri {"transfer-encoding" "chunked"}
                          (SequenceInputStream. (part cut) (BrokenInputStream.))))))
-      (is (= [404 []] [(api/status server "GET /k") (jobs! server)])))))
+      (is (= [404 []] [(api/status server "GET /k") (jobs! server "q")])))))
