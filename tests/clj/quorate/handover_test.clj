@@ -15,7 +15,8 @@
 (defn- handed-over?
   "Stops the leader. True if its successor says that it did not wait for an election timeout."
   [nodes stop!]
-  (let [leader (eventually #(first (filter (comp #{1} :failure-tolerance raft/status) (vals nodes))))
+  (let [ready? #(and (raft/leader? %) (= 1 (:failure-tolerance (raft/status %))))
+        leader (eventually #(first (filter ready? (vals nodes))))
         lost   (re-pattern (str "^" (:name (raft/status leader)) " is no longer the leader: (it transferred|nothing)"))]
     (stop! leader)
     (let [successor (eventually #(first (filter raft/leader? (vals nodes))))]

@@ -54,7 +54,8 @@
     (fn [directory]
       (let [errors (atom [])]
         (with-open [node (start directory #(throw (ex-info "Obsolete" {})) {:error-fn #(swap! errors conj %)})]
-          (is (str/includes? (:message (failure (raft/state node))) "fails while installing a snapshot"))
+          (is (= :raft/unavailable (error-of (raft/state node))))
+          (is (eventually #(str/includes? (:message (failure (raft/state node))) "fails while installing a snapshot")))
           (is (= :snapshot (:where (eventually #(first @errors))))))))))
 
 (deftest a-new-server-that-cannot-load-the-snapshot-that-it-was-sent-has-no-state

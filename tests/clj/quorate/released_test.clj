@@ -77,7 +77,8 @@
      release
      (fn [directory]
        (doseq [child ["kv-killed" "new"]]
-         (with-store (io/file directory child) nil #(kv/put!! % "k" 1))
+         (with-store (io/file directory child) nil
+           (fn [store] (clusters/eventually #(= fixtures/cluster-version (:level (raft/status store))))))
          (is (= fixtures/data-format (fixtures/format-of (io/file directory child))) (str release " " child)))))))
 
 (deftest what-a-release-stored-can-be-split

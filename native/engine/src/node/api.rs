@@ -20,6 +20,7 @@ use quorate_store::kv::WatchSink;
 use tokio::runtime::EnterGuard;
 
 use crate::node::backup::last_backup;
+use crate::node::bootstrap::founders;
 use crate::node::closing;
 use crate::node::coordinated::Member;
 use crate::node::core::Core;
@@ -111,7 +112,7 @@ impl Node {
         observer: Arc<dyn Observer>,
     ) -> Result<Node, Failure> {
         let _clock = self.clock();
-        let config = config.within(&self.core.config)?;
+        let config = config.within(&founders::with_voters(&self.core))?;
         let name = config.group.clone().unwrap_or_default();
         self.core.groups.check(&name)?;
         let (core, applier, snapshots) = launch::open(config, machine, observer, Within::Node(self.core.clone()))?;

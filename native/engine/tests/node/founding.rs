@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_engine::kv::op::Txn;
 use quorate_engine::node::Node;
+use quorate_engine::session::Consistency;
 use quorate_engine::{Code, NodeConfig};
 
 use crate::support::Events;
@@ -136,5 +137,37 @@ fn a_lone_server_remembers_a_foreign_one_until_that_is_emptied() {
         fleet.close_each("ab").await;
         fleet.start_each("a").await;
         assert!(fleet.node("a").report().foreign_peers.is_empty());
+    });
+}
+
+#[test]
+fn a_server_that_lists_only_itself_joins_the_group_of_the_cluster_that_has_grown() {
+    run(async |fleet| {
+        run_alone(fleet, "a").await;
+        fleet.start(alone(fleet, "a")).await;
+        fleet.start_each("bc").await;
+        fleet.await_members("a b c").await;
+        let first = start_group(fleet, "a");
+        pass(10).await;
+        assert!(mentions(&first.report(), "no answer from b, c."), "{}", first.status());
+        let others = ["b", "c"].map(|name| start_group(fleet, name));
+        put(&others[0]).await;
+        put(&first).await;
+        assert_eq!(first.inspect().cluster, others[0].inspect().cluster);
+    });
+}
+
+/// The callers got a bare timeout, and only the status named the missing server.
+#[test]
+fn requests_name_the_server_that_a_new_cluster_waits_for() {
+    run(async |fleet| {
+        fleet.start_each("ab").await;
+        pass(5).await;
+        let node = fleet.node("a");
+        let written = node.write(command(&Txn::put("k", "v")), TIMEOUT).await.unwrap_err();
+        let read = node.barrier(Consistency::Linearizable, TIMEOUT).await.unwrap_err();
+        for refusal in [written, read] {
+            assert!(refusal.code == Code::Unavailable && refusal.message.contains("no answer from c."), "{refusal}");
+        }
     });
 }

@@ -1,5 +1,7 @@
 //! Which of the listed servers a new cluster needs, and which may take part in founding it.
 
+use quorate_session::config::NodeConfig;
+
 use crate::node::core::Core;
 use crate::node::topology::machine_check::STATE_MACHINE;
 
@@ -10,6 +12,17 @@ pub fn needs_all(core: &Core) -> bool {
         Some(_) => !core.config.is_partition(),
         None => core.config.machine_name.as_deref() != Some(STATE_MACHINE),
     }
+}
+
+/// The configuration that a named group inherits from `node`. The first server of a cluster that has grown may list
+/// only itself, and would otherwise found a second copy of a group that the others already have.
+pub fn with_voters(node: &Core) -> NodeConfig {
+    let mut config = NodeConfig::clone(&node.config);
+    let membership = node.applier.membership();
+    for voter in membership.voter_ids().filter_map(|id| membership.get_node(&id)) {
+        config.servers.entry(voter.name.clone()).or_insert_with(|| voter.address.clone());
+    }
+    config
 }
 
 /// Whether this node takes no part in founding.

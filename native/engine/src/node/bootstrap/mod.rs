@@ -17,7 +17,7 @@
 //!   snapshot (`apply::jump`).
 
 pub mod forming;
-mod founders;
+pub mod founders;
 pub mod recovery;
 pub mod returning;
 pub mod startup;

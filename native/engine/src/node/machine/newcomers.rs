@@ -138,7 +138,7 @@ fn would_replay_the_log(core: &Core, raft: &RaftNode) -> bool {
         || membership.nodes().any(|(_, member)| has_snapshot(member))
 }
 
-/// `None` if this server has no suitable snapshot and cannot take one. The log is then all that there is.
+/// `None` if all snapshots are disputed. The log is then all that there is.
 async fn snapshot_for(core: &Core, raft: &RaftNode, origin: Origin) -> Result<Option<OpenSnapshot>, Failure> {
     // Its snapshots may have the wrong state. It is about to hand over.
     core.applier.service.check()?;
@@ -152,8 +152,11 @@ async fn snapshot_for(core: &Core, raft: &RaftNode, origin: Origin) -> Result<Op
     match stored.await? {
         stored if core.problems.has(Problem::Diverged) => Ok(stored.filter(|snapshot| snapshot.index <= agreed)),
         Some(snapshot) => Ok(Some(snapshot)),
-        // The status reports a failure.
-        None => Ok(core.snapshots.newest(raft).await.ok()),
+        // Another member has one, so the newcomer's code may already have a different initial state.
+        None => core.snapshots.newest(raft).await.map(Some).map_err(|failure| {
+            let message = format!("The new server was not added, because the leader has no snapshot for it: {failure}");
+            Failure::new(Code::Unavailable, message)
+        }),
     }
 }
 

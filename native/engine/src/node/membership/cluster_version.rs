@@ -55,7 +55,9 @@ type Answers = Vec<(String, Option<u16>)>;
 impl Core {
     /// Why a command with these `needs` was not sent; `None` if they are not the reason.
     pub fn missing(&self, needs: Needs) -> Option<Failure> {
-        self.leadership.borrow().leader.as_ref()?;
+        if self.leadership.borrow().leader.is_none() {
+            return self.not_started();
+        }
         if let Err(failure) = self.require(needs.cluster_version.max(BASELINE), "This operation") {
             return Some(failure);
         }

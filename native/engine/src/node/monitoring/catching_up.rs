@@ -135,6 +135,12 @@ impl Core {
         Some(Failure::new(Code::Unavailable, message))
     }
 
+    /// Says what this server waits for before it can take part in a cluster.
+    pub fn not_started(&self) -> Option<Failure> {
+        let waiting = self.diagnostics.waiting_for.lock().clone()?;
+        Some(Failure::new(Code::Unavailable, format!("The request has no effect. {waiting}")))
+    }
+
     /// The error for a read or barrier that has timed out.
     pub fn read_timeout(&self) -> Failure {
         if let Some(failure) = self.applier.service.refusal().or_else(|| self.obstacle()) {
@@ -142,7 +148,7 @@ impl Core {
         }
         let has_leader = self.leadership.borrow().leader.is_some();
         let message = match self.catching_up().or_else(|| self.waits_to_start().filter(|_| has_leader)) {
-            None => return no_quorum(),
+            None => return self.not_started().unwrap_or_else(no_quorum),
             Some(lag) if has_leader => {
                 format!("{lag} The request has no effect; retry it, allow more time, or use another server.")
             }

@@ -140,7 +140,7 @@ impl Fleet {
             if self.nodes.contains_key(&name) {
                 self.close(&name).await;
             }
-            let initial_state = Some(code.initial).filter(|_| !code.lacks_digest);
+            let initial_state = (!code.lacks_digest).then_some(code.initial);
             let machine_traits = CodeTraits { migrates: code.migration != Migration::Absent, initial_state };
             let config = NodeConfig { machine_version: code.version, machine_traits, ..self.config(&name) };
             let counter = Counter { code, count: code.initial, effective: 0 };
