@@ -617,7 +617,7 @@
   "Calls `(f {:term n})` on a thread of its own whenever this server leads and has applied everything that earlier
   leaders committed, and interrupts that thread when the server no longer leads or goes out of service. Call it on every
   server, for timers and side effects; see `docs/recipes.md`. If `f` returns or throws while the server still leads, it
-  is called again after a second. Exceptions go to `:error-fn`.
+  is called again after a second. Exceptions go to `:error-fn`, which is also told if `f` ignores its interrupt.
 
   A deposed leader takes a moment to notice, so two servers may briefly run `f`. Make its effects idempotent, or fence
   them with `:term`, which rises with each leader.

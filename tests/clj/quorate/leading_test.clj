@@ -4,6 +4,7 @@
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.node :as node]
+            [quorate.impl.threads.campaigns :as campaigns]
             [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (java.io Closeable)))
@@ -55,6 +56,23 @@
       (eventually #(seq @running))
       (node/control (::raft/runtime node) abi/op-stop-applying (.getBytes "A test has stopped it."))
       (is (eventually #(empty? @running))))))
+
+(deftest a-function-that-ignores-its-interrupt-is-reported
+  (let [errors          (atom [])
+        [began release] (repeatedly promise)
+        stubborn        (fn [_]
+                          (deliver began true)
+                          (while (not (try @release (catch InterruptedException _ false)))))]
+    (with-redefs [campaigns/overdue-ms 50]
+      (with-open [cluster (clusters/start 1 (assoc sum :error-fn #(swap! errors conj %)))]
+        (let [node (qt/node cluster "a")]
+          (try
+            (raft/lead! node stubborn)
+            (eventually #(realized? began))
+            (node/control (::raft/runtime node) abi/op-stop-applying (.getBytes "A test has stopped it."))
+            (let [{:keys [error]} (eventually #(first (filter (comp #{:lead} :where) @errors)))]
+              (is (re-find #"still running 50 ms after" (ex-message error))))
+            (finally (deliver release true))))))))
 
 (deftest it-runs-again-after-an-exception-until-it-is-closed
   (let [errors  (atom [])

@@ -132,7 +132,7 @@
   (when (and reducer (= :node engine))
     (try
       (when-some [found (hash-if-any (assoc config :sequence-max initial-sequence-max) machine-version initial-state)]
-        {:hash (bit-and (long found) (long Long/MAX_VALUE))})
+        {:hash (bit-and (long found) Long/MAX_VALUE)})
       (catch Exception e
         {:failure e}))))
 

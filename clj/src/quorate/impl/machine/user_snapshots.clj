@@ -160,7 +160,7 @@
   "True if `m` is a UserMachine that has restored a snapshot or applied an entry."
   [m]
   (if-let [context (context-of m)]
-    (pos? (tasks/index-of context))
+    (pos? (long (tasks/index-of context)))
     false))
 
 (defn reified?

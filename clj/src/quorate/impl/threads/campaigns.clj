@@ -15,6 +15,8 @@
 
 (def ^:private ^:const pause-ms "Delay before campaigning again." 1000)
 
+(def ^:private overdue-ms "How long the function may run on after an interrupt before that is reported." 5000)
+
 (defn- resign! [term ^Thread thread]
   (locking term
     (reset! term :over)
@@ -27,13 +29,24 @@
     (when-not (identical? thread (Thread/currentThread))
       (interrupts/join! thread))))
 
+(defn- report-if-running!
+  "A function that swallows its interrupt would act as a leader beside the real one, unnoticed."
+  [{:keys [rt term]} grant]
+  (when (and (identical? grant @term) (not ((:closed? rt))))
+    (let [message (str "The function given to lead! is still running " overdue-ms " ms after this process stopped "
+                       "leading. It must return when its thread is interrupted: rethrow InterruptedException.")]
+      (report/warning! rt :lead (errors/error :raft/timeout message) nil))))
+
 (defn interrupt-if!
   "Interrupts the function of `campaign` if it is running, and `(lost? grant)` is true of its grant."
-  [{:keys [^Thread thread term]} lost?]
-  (locking term
-    (let [grant @term]
-      (when (and grant (not= :over grant) (lost? grant))
-        (.interrupt thread)))))
+  [{:keys [rt ^Thread thread term lost] :as campaign} lost?]
+  (when-let [grant (locking term
+                     (let [grant @term]
+                       (when (and grant (not= :over grant) (lost? grant))
+                         (.interrupt thread)
+                         grant)))]
+    (when-not (identical? grant (first (reset-vals! lost grant)))
+      (background/later! rt overdue-ms #(report-if-running! campaign grant)))))
 
 (defn- end-term!
   "Ends the term and clears any interrupt it caused. Returns nil if the campaign is closed."
@@ -78,5 +91,5 @@
   wait for the role, interruptibly, and then call [[serve!]]."
   ^Closeable [rt thread-name lead-once!]
   (let [term (atom nil)
-        run  #(campaign! {:rt rt, :term term, :thread (Thread/currentThread)} lead-once!)]
+        run  #(campaign! {:rt rt, :term term, :lost (atom nil), :thread (Thread/currentThread)} lead-once!)]
     (Campaign. (background/start-thread! rt thread-name run (partial resign! term)) term)))
