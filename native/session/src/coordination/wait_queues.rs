@@ -4,6 +4,7 @@
 //! are remembered. A write can be acknowledged before the watch has delivered earlier events, so nothing is decided for
 //! a claim until the queues have caught up with its token.
 
+mod admission;
 mod queue;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -25,7 +26,7 @@ use super::{Notice, Notices};
 pub struct Claim {
     /// The key's creation revision.
     pub token: u64,
-    /// It has its turn once fewer keys are ahead: 1 for a lock, more for a semaphore.
+    /// It has its turn once fewer keys are ahead, and fewer than any of those names. It is 1 for a plain lock.
     pub permits: u64,
     /// Whether it ends instead of waiting.
     pub now: bool,

@@ -6,6 +6,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 
+use super::admission::Admission;
+
 /// A key's token and the key, by which a queue is ordered.
 pub type Place = (u64, Bytes);
 
@@ -22,6 +24,7 @@ pub struct Queue {
     values: BTreeMap<Place, Bytes>,
     /// By their permits.
     waiters: BTreeMap<u64, Waiters>,
+    admission: Admission,
 }
 
 impl Queue {
@@ -35,6 +38,7 @@ impl Queue {
     }
 
     pub fn insert(&mut self, place: Place, value: Bytes) {
+        self.admission.written(&place, self.values.get(&place).map(Bytes::as_ref), &value);
         if self.values.insert(place.clone(), value).is_some() {
             return;
         }
@@ -50,9 +54,8 @@ impl Queue {
     }
 
     pub fn remove(&mut self, place: &Place) {
-        if self.values.remove(place).is_none() {
-            return;
-        }
+        let Some(value) = self.values.remove(place) else { return };
+        self.admission.removed(place, &value);
         for Waiters { limit, .. } in self.waiters.values_mut() {
             if let Some(previous) = limit.take_if(|limit| place <= &*limit) {
                 *limit = self.values.range((Excluded(previous), Unbounded)).next().map(|(place, _)| place.clone());
@@ -88,9 +91,17 @@ impl Queue {
     pub fn take_due(&mut self) -> Vec<u64> {
         let mut due = Vec::new();
         self.waiters.retain(|_, Waiters { limit, claims }| {
-            while claims.first().is_some_and(|(place, _)| limit.as_ref().is_none_or(|limit| place < limit)) {
+            while let Some((place, id)) = claims.first()
+                && limit.as_ref().is_none_or(|limit| place < limit)
+            {
                 // A claim whose key is gone learns that from the key's event.
-                due.extend(claims.pop_first().filter(|(place, _)| self.values.contains_key(place)).map(|(_, id)| id));
+                if self.values.contains_key(place) {
+                    if !self.admission.admits(&self.values, place) {
+                        break;
+                    }
+                    due.push(*id);
+                }
+                claims.pop_first();
             }
             !claims.is_empty()
         });

@@ -327,3 +327,41 @@ fn a_claim_is_due_exactly_when_fewer_keys_than_its_permits_are_ahead() {
         }
     }
 }
+
+/// The value of a key whose writer named `permits`.
+fn naming(permits: u64) -> Bytes {
+    [&[4][..], &[0; 20], &permits.to_le_bytes()].concat().into()
+}
+
+/// Regression: a caller that named two permits got a plain lock that was held.
+#[test]
+fn a_claim_is_due_only_within_the_smallest_permits_among_it_and_those_ahead() {
+    let place = |token| (token, Bytes::new());
+    for seed in 0..500 {
+        let mut random = quorate_fuzz::Rng::new(seed);
+        let mut queue = Queue::default();
+        let mut keys = BTreeMap::new();
+        let mut waiting = BTreeSet::new();
+        for _ in 0..200 {
+            let token = random.below(12);
+            match keys.get(&token).copied() {
+                None => queue.insert(place(token), naming(*keys.entry(token).or_insert(1 + random.below(6)))),
+                Some(permits) if random.below(2) == 0 => {
+                    keys.remove(&token);
+                    waiting.remove(&token);
+                    queue.withdraw(place(token), token, permits);
+                    queue.remove(&place(token));
+                }
+                Some(permits) => {
+                    waiting.insert(token);
+                    queue.insert(place(token), naming(permits));
+                    queue.wait(place(token), token, permits);
+                }
+            }
+            let is_due = |token: &u64| keys.range(..=*token).all(|(_, n)| (keys.range(..*token).count() as u64) < *n);
+            let due: BTreeSet<u64> = waiting.iter().copied().filter(is_due).collect();
+            assert_eq!(BTreeSet::from_iter(queue.take_due()), due, "seed {seed}");
+            waiting.retain(|token| !due.contains(token));
+        }
+    }
+}
