@@ -25,8 +25,9 @@
   or throws. `get` and `get!!` and the others work in the same way.
 
   The last argument is a map of options; all functions take `:timeout-ms` (default: the node's
-  :default-command-timeout). An unknown option is refused with `:raft/invalid`; a nil value counts as absent. Java
-  programs may pass their own maps and lists, with strings in place of keywords.
+  :default-command-timeout). An unknown option is refused with `:raft/invalid`; a nil value counts as absent, except
+  for `:if-revision`, `:while` and bounds. Java programs may pass their own maps and lists, with strings in place of
+  keywords.
 
   Failures are ex-infos with `:error`, see `quorate.raft`: `:raft/command-timeout` (a write may still take effect),
   `:raft/unavailable` (no quorum: nothing was done), `:raft/shutdown`, `:raft/overloaded`. A call that is refused throws
@@ -177,11 +178,12 @@
   "Sets `key` to `value`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`; `:existed?` is
   true if the key existed before.
 
-  `opts`: `:if-revision n` (only if the last change was at n), `:if-absent? true`, `:if-exists? true`. If the condition
-  does not hold, nothing is written: `{:succeeded? false :revision n :current {:value :create-revision :mod-revision}}`,
-  with `:current` nil if the key does not exist.
+  `opts`: `:if-revision n` (only if the last change was at n; with nil, only if the key does not exist),
+  `:if-absent? true`, `:if-exists? true`. If the condition does not hold, nothing is written:
+  `{:succeeded? false :revision n :current {:value :create-revision :mod-revision}}`, with `:current` nil if the key
+  does not exist.
 
-  Each write replaces the key's expiry, and by default makes the key permanent. Pass at most one of:
+  A put replaces the key's expiry, and by default makes the key permanent. Pass at most one of:
 
       :ttl-ms n            expires n ms after this write; time without a leader does not count
       :expires-at t        expires at this Instant, Date, ZonedDateTime or OffsetDateTime, by the leader's wall clock
@@ -211,14 +213,15 @@
 (defn add!
   "Adds the whole number `n` to the number of `key`; a key that does not exist counts as 0. Returns a CompletableFuture
   of `{:succeeded? true :revision n :value number}` with the new number. Never conflicts with other writes. `opts` as
-  for [[put!]]: `{:ttl-ms 60000, :keep-ttl? true}` counts within a fixed window of one minute.
+  for [[put!]], but the key keeps its expiry unless they give another, or have `:keep-ttl? false`.
+  `{:ttl-ms 60000, :keep-ttl? true}` counts within a fixed window of one minute.
 
   Fails with ex-info `:data/no-number` if the value is no whole number of 64 bits, or the sum is none; then nothing is
   changed."
   ([store key n] (add! store key n nil))
   ([store key n opts]
    (let [opts (options/check! `add! put-options opts)]
-     (writes/write-one! store (coder-of store) :add key [:add key n (write-options/expiry opts)] opts))))
+     (writes/write-one! store (coder-of store) :add key [:add key n (write-options/kept-expiry opts)] opts))))
 
 (defn txn!
   "Runs an atomic transaction. `txn` is a map of vectors:
@@ -226,7 +229,7 @@
       :if    guards: [:exists k] [:absent k] [:value k v] [:mod-revision k n] [:create-revision k n]
              [:unchanged prefix n] [:at-most prefix :count n] [:at-most prefix :bytes n]
       :then  writes if all guards hold: [:put k v] [:delete k] [:add k n] [:get k] [:declare prefix]
-             [:undeclare prefix]; [:put k v opts] and [:add k n opts] take the expiry options of [[put!]];
+             [:undeclare prefix]; [:put k v opts] and [:add k n opts] take the expiry options of [[put!]] and [[add!]];
              [:append prefix v] writes a new key, the elements of the
              vector `prefix` and then those of its revision and place in the transaction, so after all that were
              appended before
@@ -254,7 +257,8 @@
   "Sets `key` to `new` if its value equals `expected` (`=`; byte arrays by content), or, with [[absent]], if the key
   does not exist. Returns a CompletableFuture of `{:succeeded? true :revision n}`, or `{:succeeded? false :revision n
   :current {:value :create-revision :mod-revision}}`, with `:current` nil if the key does not exist. To compare
-  revisions, use [[put!]] with `:if-revision`. `opts`: the expiry options of [[put!]], and `:while`."
+  revisions, use [[put!]] with `:if-revision`. `opts`: the expiry options of [[put!]], and `:while`. Without them, the
+  key keeps its expiry."
   ([store key expected new] (cas! store key expected new nil))
   ([store key expected new opts]
    (writes/cas! store key expected new (options/check! `cas! cas-options opts))))
@@ -264,8 +268,12 @@
   `{:succeeded? true :revision n :count n}`. More than 4,096 keys, or those of several partitions, are removed in
   several steps, which others may see; if a later one fails, the earlier ones have taken effect.
 
+  The keys of locks, queues and logs, and raw keys that begin with `_`, are removed only if `prefix` names them.
+
   `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:timeout-ms` (for all steps),
-  `:while grant`."
+  `:while grant`. A bound is a whole key that begins with `prefix`. Anything else is `:raft/invalid`, and deletes
+  nothing; so is a bound with another type than a key that it would delete, such as an Instant for Dates. To check that,
+  a call with bounds blocks for linearizable reads, which its token must allow."
   ([store prefix] (delete-range! store prefix nil))
   ([store prefix opts]
    (writes/delete-range! store prefix (check-without-expiry! `delete-range! range-options deleted-keys opts))))
@@ -298,9 +306,9 @@
   between, `f` is called again with the new value; so it must have no effects. No attempt begins after `:timeout-ms`.
   Returns a CompletableFuture of `{:succeeded? true :revision n :value v}` with the new value.
 
-  `opts`, the last argument as everywhere, so `f` takes the value only: the expiry options of [[put!]], `:while`,
-  `:timeout-ms`, and `:consistency` of the first read (a stale one costs
-  another attempt). Fails with what `f` throws, and with `:data/contended` if others were always faster; then nothing is
+  `opts`, the last argument as everywhere, so `f` takes the value only: the expiry options of [[put!]] (without them,
+  the key keeps its expiry), `:while`, `:timeout-ms`, and `:consistency` of the first read (a stale one costs another
+  attempt). Fails with what `f` throws, and with `:data/contended` if others were always faster; then nothing is
   written. `f` runs on the callbacks thread of the node."
   ([store key f] (update! store key f nil))
   ([store key f opts]

@@ -52,6 +52,10 @@
    [:raw-put true (fn [store k _ opts] (kv/raw-put! store k (utf-8 "1") opts))]
    [:raw-txn-put true (in-txn kv/raw-txn! #(vector :put % (utf-8 "1")) (constantly nil))]])
 
+(def ^:private derived
+  "The writes that derive from the old value. They once dropped its expiry, so a login session never ended."
+  #{:add :cas :update :txn-add})
+
 (def ^:private expiries
   "Options, and what [[state]] shows for them."
   {{}                   {}
@@ -90,10 +94,11 @@
   (kv/txn!! store {:then [[:declare [head]]]})
   (let [cells (vec (for [[label raw? f] writes
                          :when (not (reserved? store head raw?))
-                         [before old] earlier-expiries, [opts new] expiries, keep? [false true]]
+                         [before old] earlier-expiries, [opts new] expiries, keep? [nil false true]
+                         :let [keeps? (if (nil? keep?) (and (derived label) (empty? opts)) keep?)]]
                      {:label    label, :f f, :k (fresh-key head raw?), :before before
                       :opts     (assoc opts :keep-ttl? keep?)
-                      :expected (if refusal [(when before 0) old] [1 (if (and keep? before) old new)])}))
+                      :expected (if refusal [(when before 0) old] [1 (if (and keeps? before) old new)])}))
         start (fn [{:keys [f k before opts]}]
                 (try (f store k (some? before) (merge opts more))
                      (catch ExceptionInfo e (delay (throw e)))))]

@@ -35,6 +35,8 @@
 (deftest an-add-in-bytes
   (let [k (numbers (kv-op/key-bytes kv-op/typed :n))]
     (is (= (concat [1, 0 0, 1 0, 3, (count k) 0 0 0] k [254 255 255 255 255 255 255 255, 0 0])
+           (numbers (txn/command kv-op/typed {:then [[:add :n -2 {:keep-ttl? false}]]}))))
+    (is (= (concat [1, 0 0, 1 0, 13, (count k) 0 0 0] k [254 255 255 255 255 255 255 255, 1 0, 0 0])
            (numbers (txn/command kv-op/typed {:then [[:add :n -2]]})))))
   (is (= {:succeeded? true, :revision 7, :results [{:value -2}]}
          (txn/outcome kv-op/typed (b 1 7 0 0 0 0 0 0 0 0xff 0xff 1 0, 2 254 255 255 255 255 255 255 255)))))
@@ -66,7 +68,8 @@
     (is (= [[2] [3]] (bounds nil {})))
     (is (= [[2 65 3] [2 65 200]] (bounds (b 65) {:from (b 65 3), :to (b 65 200)})))
     (is (= [[2 65] [2 66]] (bounds (b 65) {:from (b 1), :to (b 200)})) "never beyond the prefix"))
-  (is (= [1, 0 0, 1 0, 5, 1 0 0 0 7, 1 0 0 0 8, 0 0 0 0, 0 0] (numbers (txn/delete-range-command [(b 7) (b 8)]))))
+  (is (= [1, 0 0, 1 0, 5, 1 0 0 0 7, 1 0 0 0 8, 0 0 0 0, 0 0]
+         (numbers (txn/delete-ranges-command [[(b 7) (b 8)]] nil nil))))
   (is (= [{:count 3, :more? true} nil {:value "v", :create-revision 2, :mod-revision 3}]
          (:results (txn/outcome kv-op/typed (byte-array (concat (b 1 7 0 0 0 0 0 0 0 0xff 0xff 3 0, 3 3 0 0 0 1, 4 0)
                                                                   (b 4 1 2 0 0 0 0 0 0 0 3 0 0 0 0 0 0 0, 4 0 0 0 1)

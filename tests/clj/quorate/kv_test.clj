@@ -184,7 +184,7 @@
                (dissoc (kv/delete-range!! store [:r] {:from [:r 10], :to [:r 12]}) :revision)))
         (is (= 4999 (:count (kv/delete-range!! store [:r]))) "in more than one step")
         (is (= [[] [[:s 1]]] [(keys-of [:r]) (keys-of [:s])]))
-        (is (= 0 (:count (kv/delete-range!! store [:r] {:from [:s], :to [:t]}))) "never beyond the prefix")
+        (is (= :raft/invalid (error-of (kv/delete-range! store [:r] {:from [:s], :to [:t]}))) "never beyond the prefix")
         (is (= 2 (:count (kv/delete-range!! store "r"))))
         (is (= 2 (:count (kv/delete-range!! store nil))))))))
 

@@ -1,7 +1,5 @@
 (ns quorate.options-test
   (:require [clojure.test :refer [deftest is testing]]
-            [clojure.tools.logging]
-            [clojure.tools.logging :as log]
             [quorate.impl.config.options :as options])
   (:import (java.util HashMap Map)))
 
@@ -29,7 +27,7 @@
   (is (= {} (check {})))
   (is (= {:timeout-ms 5, :if-absent? true} (check {:timeout-ms 5, :if-absent? true})))
   (testing "nil counts as absent"
-    (is (= {:timeout-ms 5} (check {:timeout-ms 5, :if-revision nil}))))
+    (is (= {:if-revision nil} (check {:timeout-ms nil, :if-revision nil})) "but a revision is then a missing key's"))
   (testing "a map of Java's becomes one of Clojure's"
     (let [found (check (java-map {:timeout-ms (int 5)}))]
       (is (map? found))
@@ -37,15 +35,6 @@
   (testing "and its strings keywords"
     (is (= {:consistency :local, :after "local"}
            (options/check! 'scan #{:consistency :after} (java-map {"consistency" "local", "after" "local"}))))))
-
-(deftest a-revision-that-is-nil-is-warned-of-once
-  (let [lines (atom [])]
-    (with-redefs [options/warned-of-nil-revision (atom false)
-                  log/log*                       (fn [_ level _ message] (swap! lines conj [level message]))]
-      (run! check [{:if-revision 3} {:if-absent? nil}])
-      (is (empty? (filter #(re-find #":if-revision" (second %)) @lines)))
-      (run! check [{:if-revision nil} {:if-revision nil}])
-      (is (= [:warn] (keep (fn [[level message]] (when (re-find #":if-revision nil" message) level)) @lines))))))
 
 (deftest an-unknown-option-is-refused-with-the-nearest
   (is (= ["put! has no option :if-absent; perhaps you mean :if-absent?." :if-absent] (refusal {:if-absent true})))

@@ -219,4 +219,4 @@
       (testing "all keys, also those in no partition"
         (is (= (kv/count-keys!! store []) (count (scanned store []))))
         (is (< 2 (:count (kv/delete-range!! store nil))))
-        (is (= [] (scanned store nil)))))))
+        (is (= #{"quorate.queues"} (set (map (comp namespace first) (scanned store nil)))))))))

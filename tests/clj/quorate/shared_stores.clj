@@ -29,5 +29,5 @@
   "Like [[with-shared]], but first deletes all typed keys, including those of locks. Not for queues and logs."
   [names f]
   (with-shared names (fn [& stores]
-                       (kv/delete-range!! (first stores) nil)
+                       (run! #(kv/delete-range!! (first stores) %) [nil [:quorate.locks/line]])
                        (apply f stores))))

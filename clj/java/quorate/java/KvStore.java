@@ -234,8 +234,9 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Adds to a counter without opening it. With {@link PutOption#expiresAfter} and {@link PutOption#keepTtl}, it
-     * counts within a fixed window, as a rate limiter does.
+     * Adds to a counter without opening it. The key keeps its expiry, unless an option gives another. With
+     * {@link PutOption#expiresAfter} and {@link PutOption#keepTtl}, it counts within a fixed window, as a rate limiter
+     * does.
      *
      * @param key the key; an absent key counts as 0
      * @param n may be negative

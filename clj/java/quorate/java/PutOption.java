@@ -85,8 +85,8 @@ public final class PutOption extends Option {
     }
 
     /**
-     * Keeps the expiry of an existing key, which a write otherwise replaces. The other expiry options then apply only
-     * to a new key.
+     * Keeps the expiry of an existing key, which a put otherwise replaces. The other expiry options then apply only to
+     * a new key.
      *
      * @return the option
      */

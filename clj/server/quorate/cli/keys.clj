@@ -71,16 +71,17 @@
     (= "" prefix)))
 
 (defn- delete-range [{:keys [keyspace options] :as context} selection]
-  (let [target  (http/target "/_keys" (assoc selection :keys keyspace, :while (options "--while")))
+  (let [target  #(http/target "/_keys" (assoc selection :keys keyspace, :while (options "--while"), :cursor %))
         deleted (atom 0)
         summary #(str "Deleted " (tables/amount @deleted "key"))]
     (answers/explaining
      #(when (pos? (long @deleted)) (str (summary) " before that."))
      #(progress/showing "Deleting" (fn [report!]
-                                     (let [result (data context "DELETE" target nil)]
-                                       (report! {:keys (swap! deleted + (:deleted result))})
-                                       (when (:more result)
-                                         (recur report!))))))
+                                     (loop [cursor nil]
+                                       (let [result (data context "DELETE" (target cursor) nil)]
+                                         (report! {:keys (swap! deleted + (:deleted result))})
+                                         (when (:more result)
+                                           (recur (:next result))))))))
     (say context {:deleted @deleted} (str (summary) "."))))
 
 (def ^:private ^:const sample-size 5)

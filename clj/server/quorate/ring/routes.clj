@@ -65,7 +65,7 @@
               [:post "/_keys" :write transactions/load-keys "loadKeys" "Write many keys, given as JSON Lines"
                {:check no-query, :body :lines, :returns (ok :Loaded), :errors [409 410]}]
               [:delete "/_keys" :write prefix-deletes/delete! "deleteKeys" "Delete the keys with a prefix, in batches"
-               {:takes [:prefix :deletion/all :deletion/limit], :returns (ok :Deleted), :errors [409 410]}]
+               {:takes [:prefix :deletion/all :deletion/limit :cursor], :returns (ok :Deleted), :errors [409 410]}]
               [:post "/_txn" :per-key transactions/transact "runTransaction" "Run an atomic transaction"
                {:starting :refuse-path, :check no-query, :body :Transaction, :returns (ok :Outcome)
                 :errors   [409 410]}])))

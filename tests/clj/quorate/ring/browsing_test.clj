@@ -92,8 +92,11 @@
       (is (= [{:prefix "a/", :writable true} {:prefix "b/", :writable false}]
              (:prefixes (data user "GET /_keys?delimiter=/&rights=true"))))
       (is (= {:deleted 0, :more false} (data http "DELETE /_keys?prefix=_tokens")))
-      (is (= {:deleted 2, :more true} (data user "DELETE /_keys?prefix=a/&limit=2")))
-      (is (= {:deleted 1098, :more false} (data user "DELETE /_keys?prefix=a/")))
+      (let [{:keys [next] :as result} (data user "DELETE /_keys?prefix=a/&limit=2")]
+        (is (= {:deleted 2, :more true} (dissoc result :next)))
+        (call user "PUT /a/" :body "before the cursor")
+        (is (= {:deleted 1098, :more false} (data user (str "DELETE /_keys?prefix=a/&cursor=" next))))
+        (is (= {:deleted 1, :more false} (data user "DELETE /_keys?prefix=a/"))))
       (is (= ["a" "b/1"] (first (level user ""))))
       (is (= 1 (:deleted (data http "DELETE /_keys?keys=edn&prefix=[\"a\"]")))))))
 

@@ -33,14 +33,15 @@
           (if (and next (< deleted (long limit)) (or (zero? deleted) (< (System/nanoTime) (long deadline-ns))))
             (-> (then-compose (done next) #(delete-from! context plan deleted (assoc opts :after %)))
                 (otherwise #(response/partial-failure (str deleted " keys were deleted; repeat the request.") %)))
-            (done (response/json 200 {:deleted deleted, :more (some? next)})))))))))
+            (done (response/json 200 (cond-> {:deleted deleted, :more (some? next)}
+                                       next (assoc :next (request/encode-cursor next))))))))))))
 
 (defn- empty-prefix? [{:keys [keyspace]} text]
   (or (empty? text) (and (= :edn keyspace) (contains? #{nil "" []} (payloads/read-edn "prefix" text)))))
 
 (defn delete!
   "A future of the response, once the keys are gone or a limit is reached."
-  [{:keys [command-timeout-ms] :as context} {{:strs [prefix limit] :or {prefix ""} :as params} :params}]
+  [{:keys [command-timeout-ms] :as context} {{:strs [prefix limit cursor] :or {prefix ""} :as params} :params}]
   ;; An empty prefix usually comes from an unset variable in a script.
   (when (not= (empty-prefix? context prefix) (request/flag "all" (params "all")))
     (request/refuse 400 "Specify either a prefix that is not empty, or all=true to delete every key."))
@@ -48,4 +49,6 @@
                 {:prefix      (keyspaces/check context :write (keyspaces/prefix-bytes context prefix) prefix)
                  :limit       (request/whole "limit" limit 1 keys-max keys-max)
                  :deadline-ns (+ (System/nanoTime) (* 1000000 (quot (long command-timeout-ms) 2)))}
-                0 {:keys-only? true}))
+                0
+                ;; Without it, each request passes over all keys that the earlier ones deleted.
+                (cond-> {:keys-only? true} cursor (assoc :after (request/decode-cursor cursor)))))

@@ -81,7 +81,8 @@
   (check-typed context "add" item)
   (when-not (int? by)
     (request/refuse 400 "by must be a 64-bit integer: " (json/shown item) "."))
-  [:add (keyspaces/check context :read (key-of context :write k) k) by (times/expiry item)])
+  [:add (keyspaces/check context :read (key-of context :write k) k) by
+   (cond-> (times/expiry item) (false? (item "keep_ttl")) (assoc :keep-ttl? false))])
 
 (defn- write [context {:strs [delete get] :as item}]
   (json/only write-fields item)

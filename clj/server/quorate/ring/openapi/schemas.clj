@@ -43,7 +43,8 @@
      :PutValue    (closed (with :put :value) expiry)
      :PutBase64   (closed (with :put :base64) expiry)
      :PutEdn      (closed (with :put :edn) expiry)
-     :Add         (doc (closed {:add string} {:by (assoc int64 :default 1)} expiry) "Needs typed keys.")
+     :Add         (doc (closed {:add string} {:by (assoc int64 :default 1)} expiry)
+                       "Needs typed keys. Keeps the key's expiry, unless it has another or keep_ttl is false.")
      :Delete      (closed {:delete string})
      :Get         (closed {:get string})
      :Result      (doc (object {} {:existed flag, :sum int64, :revision natural} value)
@@ -70,7 +71,8 @@
                             {:revision (doc {} "Ignored."), :ephemeral (doc (nullable flag) "Skips the line.")})
                     "One line, with one form of the key and one of the value.")
      :Loaded   (object {:written natural, :revision (nullable natural)} {:skipped natural, :expired natural})
-     :Deleted  (object {:deleted natural, :more (doc flag "Repeat the request while this is true.")})
+     :Deleted  (object {:deleted natural, :more (doc flag "Repeat the request while this is true.")}
+                       {:next (doc string "The cursor with which the next request continues faster.")})
      :Change   (object {:type (choice "put" "delete"), :revision natural} any-key value)
      :Changes  (object {:changes (arrays-of :Change)
                         :next    (doc {:oneOf [natural string]}

@@ -427,3 +427,34 @@
                  (if (and (ends-here? in) (= 1 (.remaining in)))
                    found
                    none))))))
+
+;; ------------------------------------------------------------------------------------------------------- types
+
+(defn- element-starts
+  "The positions of the tags of the next element of `in`, and of the elements inside it."
+  [^ByteBuffer in]
+  (let [start (.position in)]
+    (if (= 0x30 (next-u8 in))
+      (loop [starts [start]]
+        (if (ends-here? in)
+          (do (.get in) starts)
+          (recur (into starts (element-starts in)))))
+      (do (next-element (.position in start))
+          [start]))))
+
+(defn other-types
+  "The ranges `[from to]` of the keys that sort on this `side`, `:before` or `:after`, of the encoded key `k` because
+  their first element that differs has another type. No `from` is a key."
+  [^bytes k side]
+  (for [start (decoded k 1 element-starts)
+        :let  [start      (long start)
+               with       (fn [tags] (byte-array (concat (take start k) (map unchecked-byte tags))))
+               tag        (long (aget k start))
+               [own next] (case tag
+                            (0x03 0x04) [[0x03] [0x05]]
+                            0x28        (let [number (long (aget k (inc start)))] [[tag number] [tag (inc number)]])
+                            0x02        [[tag] [tag 0xff]]
+                            [[tag] [(inc tag)]])]]
+    (if (= :before side)
+      [(with [0x01]) (with own)]
+      [(with next) (with [0xff])])))

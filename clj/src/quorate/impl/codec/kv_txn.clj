@@ -15,6 +15,12 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:const operations-max "Guards or writes of one transaction." 65535)
+(def ^:const parts-max "Elements of one guard or write." 4)
+
+(defn- part-count
+  "The number of elements of an operation, or one too many if it is endless."
+  ^long [parts]
+  (bounded-count (inc parts-max) parts))
 
 (defn- bad [what x]
   (throw (errors/error :raft/invalid (str (binding [*print-length* 8, *print-level* 3] (pr-str x))
@@ -40,7 +46,7 @@
   "The elements of the operation `x`. There must be `length`, or one less if its kind is in `short?`."
   [forms x short? length]
   (let [found (items x)]
-    (when-not (= (count found) (if (contains? short? (first found)) (dec (long length)) length))
+    (when-not (= (part-count found) (if (contains? short? (first found)) (dec (long length)) length))
       (bad forms x))
     found))
 
@@ -112,9 +118,10 @@
   (when (or keep-ttl? (expires? life) (false? ttl-ms))
     (life! out life write)))
 
-(defn- add! [coder out k n {:keys [keep-ttl?] :as life} write]
+(defn- add! [coder out k n life write]
   (check-options life write)
-  (let [plain? (not (or keep-ttl? (expires? life)))]
+  (let [keep-ttl? (write-options/keeps-expiry? life)
+        plain?    (not (or keep-ttl? (expires? life)))]
     (wire/u8! out (if plain? 3 13))
     (wire/blob! out (key-bytes coder k))
     (number! coder out n write)
@@ -128,7 +135,7 @@
   (let [[_ prefix v opts :as found] (items write)]
     (when (and (map? opts) (some opts write-options/expiry-keys))
       (bad "write: an appended key cannot expire; use :put, or a log with :keep" write))
-    (when-not (= 3 (count found))
+    (when-not (= 3 (part-count found))
       (bad write-forms write))
     ;; The store continues the prefix with elements of its own.
     (when (or (identical? raw coder) (not (or (bytes? prefix) (items prefix))))
@@ -146,7 +153,7 @@
   (let [found           (items write)
         _               (when (and (= :delete (nth found 0 nil)) (map? (nth found 2 nil)))
                           (bad "write: :delete takes no options, since a deleted key has no expiry" write))
-        [kind k v life] (if (and (= 4 (count found)) (#{:put :add} (nth found 0)))
+        [kind k v life] (if (and (= 4 (part-count found)) (#{:put :add} (nth found 0)))
                           found
                           (parts write-forms write #{:delete :get :declare :undeclare} 3))]
     (case kind
@@ -167,7 +174,7 @@
     :append (append! coder out write)
     :raw    (let [found (items write)
                   bytes (nth found 1 nil)]
-              (if (and (= 2 (count found)) (bytes? bytes)) (wire/raw! out bytes) (bad write-forms write)))
+              (if (and (= 2 (part-count found)) (bytes? bytes)) (wire/raw! out bytes) (bad write-forms write)))
     (key-write! coder out write)))
 
 (defn- check-size
@@ -179,21 +186,35 @@
                               " bytes; split it.")
                          {:limit abi/entry-bytes-max}))))
 
-(defn- each! [out what xs one!]
-  (let [found (items xs)
-        n     (count found)]
-    (when (and (nil? found) (some? xs))
-      (bad (str "vector of " what) xs))
-    (when (> n (long operations-max))
-      (throw (errors/error :raft/too-large
-                           (str "A transaction has at most " operations-max " " what "; this one has " n ".")
-                           {:limit operations-max})))
-    (wire/u16! out n)
-    (when (pos? n)
-      (run! (fn [x]
-              (one! x)
-              (check-size out))
-            found))))
+(defn- check-count [what ^long n]
+  (when (> n (long operations-max))
+    (throw (errors/error :raft/too-large (str "A transaction has at most " operations-max " " what "; split it.")
+                         {:limit operations-max}))))
+
+(defn- all!
+  "Encodes `operations` with `one!`, and returns their number."
+  [out what operations one! coder]
+  (reduce (fn [n operation]
+            (let [n (inc (long n))]
+              (check-count what n)
+              (one! coder out operation)
+              (check-size out)
+              n))
+          0 operations))
+
+(defn- each! [out what xs one! coder]
+  (let [found (items xs)]
+    (cond
+      (nil? xs)        (wire/u16! out 0)
+      (nil? found)     (bad (str "vector of " what) xs)
+      (counted? found) (do (check-count what (count found))
+                           (all! (wire/u16! out (count found)) what found one! coder))
+      ;; Counting a lazy sequence would realize all of it, and it may be endless.
+      :else            (let [body (wire/sink)]
+                         (-> out
+                             (wire/u16! (all! body what found one! coder))
+                             (wire/raw! (wire/built body))
+                             check-size)))))
 
 (defn- check-transaction [txn]
   (when-not (or (nil? txn) (instance? Map txn))
@@ -213,22 +234,22 @@
    (let [{:keys [if then else]} txn
          out (wire/sink)]
      (wire/u8! out 1)
-     (each! out "guards" if #(guard! guard-coder out %))
-     (each! out "writes" then #(write! coder out %))
-     (each! out "writes" else #(write! coder out %))
+     (each! out "guards" if guard! guard-coder)
+     (each! out "writes" then write! coder)
+     (each! out "writes" else write! coder)
      (wire/built out))))
 
-(defn delete-range-command
-  "The bytes of a transaction that removes the first keys of a [[kv-op/key-range]], as many as one may; its result is
-  `{:count n :more? bool}`."
-  (^bytes [range] (delete-range-command range nil nil))
-  (^bytes [[from to] coder guards]
-   (let [out (wire/sink)]
-     (wire/u8! out 1)
-     (each! out "guards" guards #(guard! coder out %))
-     (-> out (wire/u16! 1)
-         (wire/u8! 5) (wire/blob! from) (wire/blob! to) (wire/u32! 0)
-         (wire/u16! 0) wire/built))))
+(defn delete-ranges-command
+  "The bytes of a transaction that removes the first keys of `ranges`, see [[kv-op/key-range]], as many as one may. The
+  result for each is `{:count n :more? bool}`."
+  ^bytes [ranges coder guards]
+  (let [out (wire/sink)]
+    (wire/u8! out 1)
+    (each! out "guards" guards guard! coder)
+    (wire/u16! out (count ranges))
+    (doseq [[from to] ranges]
+      (-> out (wire/u8! 5) (wire/blob! from) (wire/blob! to) (wire/u32! 0)))
+    (-> out (wire/u16! 0) wire/built)))
 
 (defn- taken [coder ^ByteBuffer in]
   (mapv (fn [_] {:key   (key-of coder (wire/take-blob in))

@@ -31,13 +31,15 @@
 (def expiry-keys "The options that determine when the key expires." (set (map :key (remove :guard all))))
 
 (defn guards
-  "The guards on the key `k` for the conditions in `opts`."
+  "The guards on the key `k` for the conditions in `opts`. A missing key has the revision nil."
   [k opts]
   (when opts
     (reduce-kv (fn [found option value]
-                 (if-let [row (and value (get condition-rows option))]
-                   (conj found (if (= :flag (:type row)) [(:guard row) k] [(:guard row) k value]))
-                   found))
+                 (let [{:keys [guard type]} (get condition-rows option)]
+                   (case type
+                     nil       found
+                     :flag     (cond-> found value (conj [guard k]))
+                     :revision (conj found (if value [guard k value] [:absent k])))))
                [] opts)))
 
 (defn expiry
@@ -46,6 +48,18 @@
   (when opts
     (reduce-kv (fn [found option value] (cond-> found (and value (contains? expiry-keys option)) (assoc option value)))
                nil opts)))
+
+(defn keeps-expiry?
+  "Whether a write that derives from the key's value keeps its expiry: by default, unless `opts` has another one."
+  [opts]
+  (if-some [keep? (:keep-ttl? opts)]
+    (boolean keep?)
+    (or (nil? opts) (not-any? opts lifetimes))))
+
+(defn kept-expiry
+  "[[expiry]] for a write that derives from the key's value."
+  [opts]
+  (assoc (expiry opts) :keep-ttl? (keeps-expiry? opts)))
 
 (defn check-expiry
   "Throws ex-info `:raft/invalid` if `opts` has more than one lifetime."

@@ -1,7 +1,6 @@
 (ns quorate.impl.config.options
   "Validates the option maps of public functions."
   (:require [clojure.string :as str]
-            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.write-options :as write-options]
@@ -98,14 +97,6 @@
                       (seq known) (str "; its options are " (str/join ", " (sort known))))
                     "."))))
 
-(def ^:private warned-of-nil-revision (atom false))
-
-(defn- warn-of-nil-revision!
-  "Warns once per process, since a program may pass nil deliberately and often."
-  []
-  (when (compare-and-set! warned-of-nil-revision false true)
-    (log/warn "A write with :if-revision nil is unconditional; to require a missing key, use :if-absent? true.")))
-
 (defn- checked
   "Validates option `k`, and removes it from `opts` if `v` is nil."
   [function meanings known opts k v]
@@ -115,21 +106,19 @@
   (when (and (= :while k) (not v))
     (refuse! k (str ":while must be a grant from quorate.locks, not " (display v)
                     "; omit it to write without a lock.")))
-  ;; Only a warning, because a program may pass nil deliberately.
-  (when (and (= :if-revision k) (nil? v))
-    (warn-of-nil-revision!))
   (if-let [[description ok?] (get meanings k)]
     (cond
-      (nil? v) (dissoc opts k)
+      ;; The revision of a missing key is nil, and still a condition.
+      (nil? v) (if (= :if-revision k) opts (dissoc opts k))
       (ok? v)  opts
       :else    (refuse! k (str k " must be " description ", not " (display v) ".")))
     opts))
 
 (defn check!
   "Validates `opts` for `function`, a symbol, against the set of `known` keywords. Returns a Clojure map, or nil for
-  nil. Also accepts a java.util.Map with string keys. A nil value counts as absent, except for `:while`. Throws ex-info
-  `:raft/invalid` with the `:key` for an unknown option, an invalid value, or `opts` that is not a map. `own` has
-  the `[description predicate]` of options that mean something else to this function."
+  nil. Also accepts a java.util.Map with string keys. A nil value counts as absent, except for `:while` and
+  `:if-revision`. Throws ex-info `:raft/invalid` with the `:key` for an unknown option, an invalid value, or `opts` that
+  is not a map. `own` has the `[description predicate]` of options that mean something else to this function."
   ([function known opts] (check! function known nil opts))
   ([function known own opts]
    (let [meanings (cond-> meanings own (merge own))]

@@ -14,7 +14,7 @@
     (refuse! (str ":while must be a grant from quorate.locks, not " (pr-str (class grant)) ".")))
   (when (seq (:else txn))
     (refuse! "A transaction with :while cannot have :else, which would be written without the lock."))
-  (update txn :if (fn [guards] (into [[:create-revision entry token]] guards))))
+  (update txn :if #(cons [:create-revision entry token] %)))
 
 (defn outcome
   "Hides the guard added by [[guarded]] from `outcome`. Throws ex-info `:locks/lost` if that guard failed."

@@ -67,6 +67,13 @@
     (read! store :scan request opts
            (fn [payload] (read/scan-answer coder (:keys-only? opts) others payload)))))
 
+(defn key-after
+  "A future of the first key that begins with `prefix` and follows `after`, or of nil. All three are encoded."
+  [store prefix after opts]
+  (read! store :scan
+         (read/scan-request kv-op/encoded (node/consistency-of opts) prefix {:after after, :limit 1, :keys-only? true})
+         opts #(:key (first (:entries (read/scan-answer kv-op/encoded true %))))))
+
 (defn declared [store opts]
   (let [out (node/answer (runtime store))]
     (declared-step! store opts out (deadline store opts) [] nil)

@@ -5,8 +5,10 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.codec.write-options :as write-options :refer [expiry]]
+            [quorate.impl.codec.write-options :as write-options :refer [kept-expiry]]
             [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.futures :as futures]
+            [quorate.impl.kv.bounds :as bounds]
             [quorate.impl.kv.calls :refer [coder-of deadline proceed! runtime until]]
             [quorate.impl.kv.fence :as fence]
             [quorate.impl.kv.ranges :as ranges]
@@ -86,7 +88,7 @@
   "The guard or write `operation`, a list whose first element may be a string; options are its fourth."
   [operation]
   (if (instance? List operation)
-    (let [[kind & more] operation]
+    (let [[kind & more] (take (inc txn/parts-max) operation)]
       (cond-> (into [(if (string? kind) (keyword kind) kind)] more)
         (= 3 (count more)) (update 3 #(if (instance? Map %) (from-java/clojure-map %) %))))
     operation))
@@ -96,7 +98,7 @@
   `{\"if\" [[\"exists\" k]], \"then\" [[\"put\" k v]]}`."
   [txn]
   (if (and (instance? Map txn) (not (map? txn)))
-    (update-vals (from-java/clojure-map txn) #(if (instance? List %) (mapv java-operation %) %))
+    (update-vals (from-java/clojure-map txn) #(if (instance? List %) (map java-operation %) %))
     txn))
 
 (defn- cas-guards [key expected]
@@ -121,23 +123,12 @@
   differently), the next attempt guards by that value's revision."
   [store key expected new opts ^Answer out deadline-ns guards]
   (proceed! out
-            (transact! store (coder-of store) :cas {:if guards, :then [[:put key new (expiry opts)]]}
+            (transact! store (coder-of store) :cas {:if guards, :then [[:put key new (kept-expiry opts)]]}
                        (until deadline-ns opts))
             (fn [{:keys [succeeded? current] :as result}]
               (if (and (not succeeded?) (same-value? expected current))
                 (cas-step! store key expected new opts out deadline-ns [[:mod-revision key (:mod-revision current)]])
                 (.complete out (cas-result result))))))
-
-(defn- delete-range-step! [store ranges guards ^Answer out deadline-ns removed]
-  (proceed! out
-            (command! store :delete-range (txn/delete-range-command (first ranges) kv-op/typed guards)
-                      nil (until deadline-ns nil) fence/outcome)
-            (fn [{:keys [revision results]}]
-              (let [{:keys [count more?]} (first results)
-                    removed (+ (long removed) (long count))]
-                (if-let [left (if more? ranges (next ranges))]
-                  (delete-range-step! store left guards out deadline-ns removed)
-                  (.complete out {:succeeded? true, :revision revision, :count removed}))))))
 
 (defn- update-step!
   "One attempt to change `current`, the entry of `key` or nil. A conflict retries with the entry it found."
@@ -145,7 +136,8 @@
   (let [value (f (:value current))
         guard (if current [:mod-revision key (:mod-revision current)] [:absent key])]
     (proceed! out
-              (transact! store (coder-of store) :update {:if [guard], :then [[:put key value (expiry opts)]]} opts)
+              (transact! store (coder-of store) :update {:if [guard], :then [[:put key value (kept-expiry opts)]]}
+                         opts)
               (fn [{:keys [succeeded? revision current]}]
                 (cond
                   succeeded?
@@ -166,18 +158,58 @@
     (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
     out))
 
-(defn- fenced-ranges
-  "The steps of a fenced deletion. The root group comes last, because the range may include the lock itself."
-  [rt whole]
-  (sort-by #(split-keys/everywhere? (split-keys/hex (first %))) (ranges/split-range rt whole)))
+(defn- delete-step!
+  "Deletes the first keys of `key-range`. Returns a future of the `:revision`, the `:count`, and a range in which there
+  are `:more`."
+  [{:keys [store prefix guards deadline-ns]} key-range]
+  (let [parts (bounds/unreserved prefix key-range)]
+    (command! store :delete-range (txn/delete-ranges-command parts kv-op/typed guards) nil (until deadline-ns nil)
+              (fn [outcome]
+                (let [{:keys [revision results]} (fence/outcome outcome)]
+                  {:revision revision
+                   :count    (transduce (map :count) + results)
+                   :more     (some identity (map #(when (:more? %2) %1) parts results))})))))
+
+(defn- resume-at
+  "A future of the key at which to continue in `key-range`, whose first keys are gone. It is only a hint: nil if the
+  token may not read."
+  [{:keys [store prefix deadline-ns]} [from :as key-range]]
+  (-> (reads/key-after store prefix from (until deadline-ns {:consistency :local}))
+      (futures/then #(if (and % (bounds/within? key-range %)) % from))
+      (futures/otherwise #(when-not (= :raft/denied (:error (ex-data %))) (throw %)))))
+
+(defn- delete-steps!
+  "Empties `ranges`, the first from the key `resumed` on, unless that is nil. The storage passes over deleted keys one
+  by one, so steps that all began at the front would take quadratic time. The last step does, and so finds the whole
+  range empty, whatever the hints were."
+  [deletion ^Answer out [[_ to :as key-range] & others :as ranges] resumed removed]
+  (proceed! out (delete-step! deletion (if resumed [resumed to] key-range))
+            (fn [{:keys [revision count more]}]
+              (let [removed (+ (long removed) (long count))]
+                (cond
+                  (and more (:reads? deletion))
+                  (proceed! out (resume-at deletion more)
+                            #(delete-steps! (assoc deletion :reads? (some? %)) out ranges % removed))
+
+                  (or more resumed) (delete-steps! deletion out ranges nil removed)
+                  others            (delete-steps! deletion out others nil removed)
+                  :else             (.complete out {:succeeded? true, :revision revision, :count removed}))))))
 
 (defn delete-range! [store prefix opts]
-  (let [coder   (coder-of store)
-        guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
-        whole   (kv-op/key-range coder prefix opts)
-        ranges  (if guards (fenced-ranges (runtime store) whole) (ranges/split-range (runtime store) whole))
-        out     (node/answer (runtime store))]
-    (delete-range-step! store ranges guards out (deadline store opts) 0)
+  (in-transaction/check-outside "A quorate.kv write")
+  (bounds/check-shape (coder-of store) prefix opts)
+  (let [coder       (coder-of store)
+        encoded     (kv-op/prefix-bytes coder prefix)
+        whole       (kv-op/key-range coder prefix opts)
+        deadline-ns (deadline store opts)
+        guards      (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
+        out         (node/answer (runtime store))]
+    ;; On this thread, or the caller's next write could overtake the deletion, and be deleted.
+    (if-let [failure (try (bounds/check-types store coder encoded whole opts deadline-ns)
+                          (catch clojure.lang.ExceptionInfo e e))]
+      (.completeExceptionally out failure)
+      (delete-steps! {:store store, :prefix encoded, :guards guards, :deadline-ns deadline-ns, :reads? true}
+                     out (ranges/split-range (runtime store) whole) nil 0))
     out))
 
 (defn- proceed-as-callback!
