@@ -26,7 +26,8 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private conditions [:If-Match :If-None-Match])
-(def ^:private listing [:prefix :delimiter :cursor :limit :values :listing/ttl :rights :consistency :watch])
+(def ^:private listing
+  [:prefix :incomplete :delimiter :cursor :limit :values :listing/ttl :rights :consistency :watch])
 (def ^:private watching [:prefix :changes/after :wait :Last-Event-ID])
 (def ^:private past [:history/at :prefix :cursor])
 

@@ -51,6 +51,22 @@
         "delimiter=/&keys=edn&prefix=[:users]" [["[:users]" "[:users 1]"] ["[:users 1]"]]))
     (is (= 400 (status http "GET /_keys?delimiter=")))))
 
+(deftest an-incomplete-prefix-finds-the-keys-that-continue-it
+  (with-shared-server [store http]
+    (put-all! store [:co :conf :config :conf/a :confs/a ["u" "ada" 1] ["u" "adam"] ["u" "ben"] [[:a :bc] 1] [:quota 1]])
+    (l/acquire!! store :reserved)
+    (are [query expected] (= expected (level http (str "keys=edn&limit=1&" query)))
+      "incomplete=text&prefix=:conf"                    [[":conf" ":config"] []]
+      "incomplete=namespace&prefix=:conf"               [[":conf/a" ":confs/a"] []]
+      "incomplete=text&prefix=[\"u\" \"ad\"]&delimiter=/" [["[\"u\" \"adam\"]"] ["[\"u\" \"ada\"]"]]
+      "incomplete=text&prefix=[[:a :b]]"                [["[[:a :bc] 1]"] []]
+      "incomplete=namespace&prefix=[:quo]"              [[] []]
+      "incomplete=namespace&prefix=[:quorate.locks]"    [[] []])
+    (doseq [request ["GET /_keys?incomplete=text&prefix=a" "GET /_keys?keys=edn&incomplete=yes&prefix=:a"
+                     "GET /_keys?keys=edn&incomplete=text" "GET /_keys?keys=edn&incomplete=text&prefix=[1]"
+                     "DELETE /_keys?keys=edn&incomplete=text&prefix=:co"]]
+      (is (= 400 (status http request)) request))))
+
 (deftest a-tree-page-does-not-read-its-folders
   (with-shared-server [store http]
     (doseq [[view query key-of] [[(kv/raw store) "" #(str %1 "/" %2)] [store "&keys=edn" vector]]

@@ -19,7 +19,14 @@
 (defn details
   "The JSON for the name `x`, with the fields from `(summary kv kind x)`. Blocks."
   [{:keys [grant store] :as context} kind summary x]
-  (assoc (summary (:kv store) kind x) :name (name-text context x), :writable (access/may-use? grant :write kind x)))
+  (let [{:keys [dead-queue source] :as found} (summary (:kv store) kind x)]
+    (cond-> (assoc (dissoc found :dead-queue :source)
+                   :name (name-text context x), :writable (access/may-use? grant :write kind x))
+      dead-queue
+      (assoc :dead-edn (spi/write-edn (:kv store) dead-queue))
+
+      (and source (access/may-use? grant :read kind source))
+      (assoc :source-edn (spi/write-edn (:kv store) source)))))
 
 (defn- some-details [context kind summary names]
   (let [began (System/nanoTime)]

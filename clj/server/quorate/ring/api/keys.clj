@@ -62,16 +62,18 @@
 (defn listing
   "The answer to `GET /_keys`, a future."
   [{:keys [store] :as context} {:keys [params] :as request}]
-  (let [{:strs [prefix delimiter cursor limit values ttl rights consistency watch] :or {prefix ""}} params
+  (let [{:strs [prefix incomplete delimiter cursor limit values ttl rights consistency watch] :or {prefix ""}} params
         ttl?   (request/flag "ttl" ttl)
-        view   {:prefix  (checked-prefix context prefix)
+        view   {:prefix  (if incomplete
+                           (keyspaces/check context :read (tree/incomplete-prefix context prefix incomplete) prefix)
+                           (checked-prefix context prefix))
                 :values? (request/flag "values" values)
                 :rights? (request/flag "rights" rights)}
         opts   (cond-> {:limit       (request/whole "limit" limit 1 keys-max keys-default)
                         :keys-only?  (not (:values? view))
                         :consistency (request/consistency (when consistency (str "consistency=" consistency)))}
                  cursor (assoc :after (request/decode-cursor cursor)))
-        folder (when delimiter (tree/folder-fn context prefix delimiter))
+        folder (when delimiter (tree/folder-fn context prefix incomplete delimiter))
         answer (fn [after]
                  (-> (if folder
                        (tree/page context (:prefix view) folder opts)

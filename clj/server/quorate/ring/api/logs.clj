@@ -11,7 +11,8 @@
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
-            [quorate.spi :as spi]))
+            [quorate.spi :as spi]
+            [quorate.spi.inspection :as inspection]))
 
 (set! *warn-on-reflection* true)
 
@@ -102,8 +103,10 @@
 
 (defn stats
   "Counts the entries."
-  [{log :handle, :keys [grant]} _]
-  (handles/read-json log #(assoc (dissoc @% :readers) :writable (access/may-use? grant :write :logs (:name %)))))
+  [{log :handle, :keys [grant store]} _]
+  (handles/read-json log #(merge (dissoc @% :readers)
+                                 (select-keys (inspection/summary (:kv store) :logs (:name %)) [:missing?])
+                                 {:writable (access/may-use? grant :write :logs (:name %))})))
 
 (defn configure!
   "Changes the stored options."

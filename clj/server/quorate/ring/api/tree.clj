@@ -49,14 +49,37 @@
         ;; A prefix is its key without the terminating zero.
         (folder prefix (padded prefix 1 0xfe) (if (= :edn keyspace) (spi/key-edn (padded prefix 1 0)) found))))))
 
+(defn- cut
+  "`[key n]`, such that the bytes of `key` without the last `n` are those of `x` up to the end of its last text. The
+  encoding ends each text and each vector with one byte."
+  [x namespace?]
+  (cond (and (vector? x) (seq x))                            (let [[end n] (cut (peek x) namespace?)]
+                                                               [(conj (pop x) end) (inc (long n))])
+        (and (simple-keyword? x) namespace?)                 [(keyword (name x) "") 2]
+        (and (or (string? x) (keyword? x)) (not namespace?)) [x 1]
+        :else (request/refuse 400 "With incomplete=text, the prefix must end in a string or keyword; with "
+                              "incomplete=namespace, in a keyword without a namespace.")))
+
+(defn incomplete-prefix
+  "The bytes that all keys begin with in which the last `part` of the EDN `prefix` goes on."
+  ^bytes [{:keys [keyspace store]} prefix part]
+  (when-not (and (= :edn keyspace) (contains? #{"text" "namespace"} part))
+    (request/refuse 400 "incomplete must be text or namespace, and needs keys=edn."))
+  (let [[k n]        (cut (payloads/read-edn "prefix" prefix) (= "namespace" part))
+        ^bytes whole (spi/encode-key (:kv store) k)]
+    (Arrays/copyOf whole (int (- (alength whole) (long n))))))
+
 (defn folder-fn
   "A function from a key under the client's `prefix` to its folder, or to nil if it is listed itself."
-  [{:keys [keyspace]} prefix delimiter]
+  [{:keys [keyspace]} prefix incomplete? delimiter]
   (when (empty? delimiter)
     (request/refuse 400 "delimiter must not be empty; omit it for a flat listing."))
   (if keyspace
-    (let [x (if (and (= :edn keyspace) (seq prefix)) (payloads/read-edn "prefix" prefix) prefix)]
-      (partial typed-folder keyspace (if (or (string? x) (sequential? x)) (count x) 0) delimiter))
+    (let [x     (if (and (= :edn keyspace) (seq prefix)) (payloads/read-edn "prefix" prefix) prefix)
+          depth (cond (string? x)     (count x)
+                      (sequential? x) (cond-> (count x) incomplete? dec)
+                      :else           0)]
+      (partial typed-folder keyspace depth delimiter))
     (partial raw-folder (alength (request/key-bytes prefix)) (latin-1 (request/key-bytes delimiter)))))
 
 (defn- before? [^bytes a ^bytes b]

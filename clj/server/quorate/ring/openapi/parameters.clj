@@ -38,6 +38,8 @@
    :while          [ticket "A lock ticket. The write commits only while it holds its lock."]
    :consistency    [(assoc (choice "linearizable" "lease" "local") :default "linearizable") "local may be stale."]
    :prefix         [string "Selects the keys that start with it."]
+   :incomplete     [(choice "text" "namespace")
+                    "With keys=edn: the prefix ends in the beginning of a string or keyword, or of a namespace."]
    :delimiter      [nonempty "Folds keys into prefixes: strings at this text, vectors by their next element."]
    :cursor         [(base64-of "[A-Za-z0-9_-]") "The next field of the previous page."]
    :limit          [(assoc (integer 1 1000) :default 100) "The page size."]

@@ -12,8 +12,8 @@
 (def ^:private ^:const readers-max 4096)
 
 (defn summary
-  "`:count :bytes :readers`, the `:lag` of the slowest reader in entries, and optionally `:capped?` and
-  `:unconfigured?`."
+  "`:count :bytes :readers`, the `:lag` of the slowest reader in entries, and optionally `:capped?`,
+  `:unconfigured?` and `:missing?`."
   [rt log-name]
   (let [log     (catalog/target rt :log log-name entries/local-timeout-ms)
         readers @(entries/scan-below! rt (reads/readers-prefix log) nil readers-max)
@@ -23,6 +23,7 @@
              :readers (count (:entries readers))
              :lag     (reduce max 0 (map #(reads/behind total (codec/decode (:value %))) (:entries readers)))}
       (:more? readers)                                   (assoc :capped? true)
+      (nil? (:declared total))                           (assoc :missing? true)
       (and (:declared total) (nil? (reads/options log))) (assoc :unconfigured? true))))
 
 (defn unconfigured-logs

@@ -74,10 +74,20 @@
              :letter?       (some-> next-value layout/letter?)
              :oldest-age-ms (inspection/age-ms next-value :due-ms)))))
 
+(defn- source
+  "The name of the queue that uses `queue` as its default dead-letter queue, or nil."
+  [{:keys [rt timeout-ms], queue-name :name, :as queue}]
+  (when (and (vector? queue-name) (= [:dead] (rest queue-name)))
+    (let [parent (layout/sibling queue (first queue-name))]
+      (when (and @(entries/total! rt :local (:prefix parent) timeout-ms)
+                 (= queue-name (:dead @(layout/options! parent :local))))
+        (:name parent)))))
+
 (defn summary
   "`:count :bytes :ready :delayed :retrying :held :blocked :successors :dead :completed :failed :workers :processes
   :attention`, and optionally `:oldest-age-ms :oldest-held-age-ms :limit :concurrency :paused? :capped?`. A paused
-  queue's jobs still count as ready, and retrying ones as delayed."
+  queue's jobs still count as ready, and retrying ones as delayed. `:dead-queue` names a dead-letter queue other than
+  the default, and `:source` is the queue whose default this one is. `:missing?` says that the name is not in use."
   [rt queue-name]
   (let [queue   (layout/target rt queue-name entries/local-timeout-ms nil)
         options @(layout/options! queue :local)
@@ -90,6 +100,10 @@
                              {:completed 0, :failed 0}
                              (select-keys total [:count :bytes :completed :failed])
                              (select-keys options [:limit :concurrency :paused?])
+                             {:dead-queue (when (not= (:dead options) (layout/default-dead-name queue)) (:dead options))
+                              :source     (source queue)
+                              :missing?   (and (nil? (:declared total)) (zero? (long (:count total)))
+                                               (zero? (long (:count dead))) (empty? processes))}
                              {:dead      (:count dead)
                               :workers   (transduce (map :threads) + processes)
                               :processes processes
