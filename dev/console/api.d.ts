@@ -1,10 +1,10 @@
 // The parts of the HTTP API's responses that the console uses.
 
 interface Status {
-  role: string; term: number; level?: number; failure_tolerance?: number | null;
+  id: string; role: string; term: number; level?: number; failure_tolerance?: number | null;
   problem?: string; waiting_for?: string; writes_refused?: string; diverged?: { server: string }[];
   last_log_index?: number; applied_log_index?: number;
-  members?: { name: string; address: string; voter: boolean }[];
+  members?: { name: string; id: string; address: string; voter: boolean }[];
   peers?: { address: string; connected: boolean; round_trip_us: number | null }[];
   stalled?: boolean; stalled_partitions?: number[]; host_pause_ms?: number; zone?: string;
   snapshot_transfers?: { server: string; group: string | null; sent_bytes: number; total_bytes: number }[];
@@ -45,19 +45,19 @@ interface Payload { value?: string; base64?: string; edn?: string; undecodable?:
 interface Expiry { revision?: number; ttl_ms?: number; expires_at?: string; ephemeral?: boolean }
 interface Listed { key?: string; key_base64?: string; prefix?: string; prefix_base64?: string }
 interface KeyPage {
-  keys: (Listed & Expiry & { revision: number; writable?: boolean })[];
+  keys: (Listed & Expiry & Payload & { revision: number; writable?: boolean })[];
   prefixes: Listed[];
   next?: string;
 }
 
 interface Catalog<Item> { details: Item[]; next?: string }
-interface Sized { name: string; count: number; bytes: number; capped?: boolean; writable?: boolean }
+interface Sized { name: string; count: number; bytes: number; capped?: boolean; writable?: boolean; missing?: boolean }
 type Attention = 'failing' | 'no_worker' | 'held_too_long' | 'stalled' | 'dead_letters' | 'paused';
 interface Queue extends Sized {
   retrying: number; oldest_held_age_ms?: number; attention: Attention[];
   ready: number; delayed: number; held: number; dead: number; oldest_age_ms?: number;
   blocked?: number; successors?: number; completed?: number; failed?: number; concurrency?: number; paused?: boolean;
-  workers: number; processes: { server: string; threads: number }[];
+  workers: number; processes: { server: string; threads: number }[]; dead_edn?: string; source_edn?: string;
 }
 interface Job extends Payload {
   id?: string; ref?: string; state: 'ready' | 'delayed' | 'blocked' | 'held'; attempts: number;
@@ -71,7 +71,9 @@ interface Schedule extends Payload {
 }
 interface Log extends Sized { readers: number; lag: number }
 interface Reader { name?: string; edn?: string; behind: number; offset: number }
-interface Contender { token: number; server?: string; since?: string; note?: string; note_edn?: string }
+interface Contender {
+  token: number; server?: string; holder?: string; since?: string; note?: string; note_edn?: string;
+}
 interface LockState { name: string; holders: Contender[]; waiters: Contender[]; waiting: number }
 
 /** By path. Those without an underscore follow the path of a queue or log. */

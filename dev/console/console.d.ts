@@ -27,15 +27,19 @@ interface View {
   nodes: Node[];
   /** Handles new URL parameters. Without it, the view is opened again. */
   update?(parameters: URLSearchParams): void;
-  isDirty?(): boolean;
+  /** What the user has typed and not saved. */
+  draft?(): Draft | undefined;
 }
+
+/** An editor's fields by name, and the entry that it began with, unless the key is new. */
+interface Draft { original?: Address & Entry; fields: Record<string, string> }
 
 interface Destination {
   id: string;
   title: string;
   needsStore?: boolean;
   /** `signal` aborts when the view is left. */
-  open(signal: AbortSignal, parameters: URLSearchParams): View;
+  open(signal: AbortSignal, parameters: URLSearchParams, draft?: Draft): View;
 }
 
 type Tile = [label: string, value: Content, detail?: Content, tone?: Tone];
@@ -45,6 +49,12 @@ interface Problem { server: string; where?: string; cause: string; text: string 
 
 type Column<Item> =
   [title: string, cell: (item: Item) => Content, style?: 'number' | 'narrow' | 'medium' | 'wide' | 'actions'];
+
+/** `trail` has the cursors that led to the page. */
+interface Paged<Item> { items: Item[]; trail: string[]; next?: string }
+
+/** A row of the locks' table. `index` counts the lock's holders. */
+interface Holding { lock: LockState; holder?: Contender; index: number }
 
 /** An action on each selected row. */
 interface Bulk<Item> {
@@ -67,9 +77,13 @@ interface Entry { revision: number; payload: Payload; writable?: boolean; expiry
 /** A queue or log. */
 interface Target { name: string; keys?: string; path: string; rights?: { writable?: boolean } }
 
+/** What may be incomplete in a prefix's last element. */
+type Part = 'text' | 'namespace';
+
 interface Folder {
   keys: Space;
   prefix: string;
+  incomplete?: Part[];
   parent?: Folder;
   children: Folder[];
   /** When it was opened; 0 while it is closed. */
@@ -77,6 +91,6 @@ interface Folder {
   /** Its children are a token's prefixes rather than a listing. */
   fixed?: boolean;
   trail: string[];
-  page?: { items: Listed[]; trail: string[]; next?: string };
+  page?: Paged<Listed>;
   error?: Failure;
 }

@@ -3,13 +3,13 @@
 import { clusterView } from './cluster/view.js';
 import { byId, h } from './core/dom.js';
 import { currentRoute } from './core/route.js';
-import { onState, state, watchState } from './core/state.js';
+import { onState, state, switchToken, watchState } from './core/state.js';
 import { dataView } from './data/view.js';
 import { locksView } from './locks/view.js';
 import { overviewView } from './overview/view.js';
 import { queuesView } from './queues/view.js';
-import { dismissToast } from './ui/actions.js';
-import { confirm } from './ui/dialog.js';
+import { dismissToast, ignoreRepeatedPresses } from './ui/actions.js';
+import { confirm, dismissDialogs } from './ui/dialog.js';
 import { drawShell } from './ui/shell.js';
 import { signInView } from './ui/sign-in.js';
 import { empty } from './ui/widgets.js';
@@ -30,47 +30,61 @@ let shown;
 /** Whom the view is for. Nothing that one token could see may stay on screen for another. */
 const audience = () => state.me ? JSON.stringify(state.me) : String(state.error?.status === 401);
 
-/** @param {AbortSignal} signal @returns {View} */
-function open(signal) {
-  if (state.error?.status === 401) return signInView();
-  if (!state.me) return { nodes: [empty('Waiting for the server…')] };
+/** @param {AbortSignal} signal @param {Draft} [draft] @returns {View} */
+function open(signal, draft) {
+  if (state.error?.status === 401) return signInView(draft);
+  if (!state.me) return { nodes: [empty('Waiting for the server…')], draft: () => draft };
   const destination = destinations.find(({ id }) => id === route.view);
   if (!destination) return { nodes: [h('h1', {}, 'Not found'), empty('There is no such view; choose one above.')] };
   if (destination.needsStore && state.cluster?.operations_only) {
     const why = 'This node runs its own state machine, so it has no keys, queues or logs.';
     return { nodes: [h('h1', {}, destination.title), empty(why)] };
   }
-  return destination.open(signal, route.parameters);
+  return destination.open(signal, route.parameters, draft);
 }
 
-function mount() {
+/** @param {Draft} [draft] an unsaved value, for the new view to take over */
+function mount(draft) {
+  dismissDialogs();
+  dismissToast();
   shown?.lifetime.abort();
   const lifetime = new AbortController();
-  shown = { view: open(lifetime.signal), audience: audience(), lifetime };
+  shown = { view: open(lifetime.signal, draft), audience: audience(), lifetime };
   byId('view').replaceChildren(...shown.view.nodes);
 }
 
+const mayLeave = async () =>
+  !shown?.view.draft?.() || await confirm('Discard your changes?', 'They have not been saved.', 'Discard');
+
+async function signOut() {
+  if (!await mayLeave()) return;
+  switchToken('');
+  mount();
+}
+
+const drawFrame = () => drawShell(destinations, route.view, signOut);
+
 async function navigate() {
   const next = currentRoute();
-  if (shown?.view.isDirty?.() && !await confirm('Discard your changes?', 'They have not been saved.', 'Discard')) {
-    history.replaceState(null, '', route.url);
-    return;
-  }
+  dismissDialogs();
+  const leaves = await mayLeave();
+  history.replaceState(null, '', (leaves ? next : route).url);
+  if (!leaves) return;
   const update = next.view === route.view && shown?.view.update;
   route = next;
-  drawShell(destinations, route.view);
+  drawFrame();
   if (update) return update(route.parameters);
-  dismissToast();
   mount();
   byId('view').focus({ preventScroll: true });
   scrollTo(0, 0);
 }
 
 addEventListener('hashchange', navigate);
-addEventListener('beforeunload', event => { if (shown?.view.isDirty?.()) event.preventDefault(); });
+addEventListener('beforeunload', event => { if (shown?.view.draft?.()) event.preventDefault(); });
 onState(() => {
-  drawShell(destinations, route.view);
-  if (shown?.audience !== audience()) mount();
+  drawFrame();
+  if (shown?.audience !== audience()) mount(shown?.view.draft?.());
 });
-drawShell(destinations, route.view);
+ignoreRepeatedPresses();
+drawFrame();
 watchState();

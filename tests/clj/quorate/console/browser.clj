@@ -29,12 +29,13 @@
            {"script" (str "return (async (...args) => {" script "})(...arguments)"), "args" (vec args)}))
 
 (def ^:private capabilities
-  {"goog:loggingPrefs"  {"browser" "SEVERE"}
-   "timeouts"           {"script" 60000}
-   "goog:chromeOptions" {"args" ["--headless=new" "--no-sandbox" "--disable-dev-shm-usage" "--hide-scrollbars"
-                                 "--disable-gpu" "--disable-component-update" "--no-proxy-server"
-                                 "--disable-features=BackForwardCache" "--window-size=1280,900"
-                                 "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"]}})
+  {"goog:loggingPrefs"   {"browser" "SEVERE"}
+   "timeouts"            {"script" 60000}
+   "acceptInsecureCerts" true ; the tests' own CA
+   "goog:chromeOptions"  {"args" ["--headless=new" "--no-sandbox" "--disable-dev-shm-usage" "--hide-scrollbars"
+                                  "--disable-gpu" "--disable-component-update" "--no-proxy-server"
+                                  "--disable-features=BackForwardCache" "--window-size=1280,900"
+                                  "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"]}})
 
 (defn with-browser
   "A fixture that binds [[*session*]]."
@@ -63,6 +64,12 @@
   (let [actions (for [input inputs, k (key-codes input input), type ["keyDown" "keyUp"]]
                   {"type" type, "value" (str k)})]
     (command "/actions" {"actions" [{"type" "key", "id" "keyboard", "actions" actions}]})))
+
+(defn click!
+  "Clicks at a point of the window. `nth-click` is 2 for the second click of a double click."
+  [[x y] nth-click]
+  (doseq [type ["mousePressed" "mouseReleased"]]
+    (devtools "Input.dispatchMouseEvent" {"type" type, "x" x, "y" y, "button" "left", "clickCount" nth-click})))
 
 (defn scheme! [scheme]
   (devtools "Emulation.setEmulatedMedia" {"features" [{"name" "prefers-color-scheme", "value" scheme}]}))

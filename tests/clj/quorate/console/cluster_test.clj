@@ -22,6 +22,7 @@
           [own, failed] (remove #{old} (qt/servers cluster))
           server        (api/serve (qt/node cluster own) :admin-token api/admin)]
       (api/call server "PUT /colour" :body "blue")
+      (api/call server "POST /_txn" :body {:then [{:put "100%//a", :value "awkward"}]})
       (open! server "overview")
       (sees "3 of 3" "1 more server may fail" (str "Version " spi/version) #"Events .*term \d")
       (testing "both axes are labelled"
@@ -53,7 +54,11 @@
         (is (eventually 120 #(= #{own old} (set (map :name (:members (raft/status (qt/node cluster own)))))))))
       (testing "no quorum"
         (qt/kill! cluster old)
-        (sees "No quorum. Writes fail")
+        (sees "No quorum. Writes fail" "quorate recover")
+        (go! "overview")
+        (sees (str old ": Unreachable; restart it."))
+        (go! "data?key=100%25//a")
+        (sees "awkward")
         (go! "data?key=colour")
         (sees "blue")
         (sees-disabled "Edit" "no leader"))
@@ -98,6 +103,22 @@
         (reset! more {:fsync {:last-us 654000, :recent-us 900, :pending-us 0}})
         (sees "0.9 ms")
         (is (until "!text('body').includes('stalled')"))))))
+
+;; It announced an outage, because no leader speaks to a removed server.
+(deftest a-removed-server-says-so
+  (with-open [cluster (clusters/start 3 user/patient)]
+    (let [[server & others] (mapv #(api/serve (qt/node cluster %) :admin-token api/admin) ["a" "b" "c"])]
+      (open! server "cluster")
+      (press! "Remove a")
+      (sees "the server that shows you this console" "failure tolerance will be 0")
+      (press! "Remove")
+      (until "text('#banner').includes('removed') || controls('Continue anyway')[0]?.click()")
+      (sees "Server removed. This server was removed" "a (this one) not a member")
+      (is (until "all('#banner a').map(a => a.origin).join() === args[0].join()" (mapv :url others)))
+      (sees-disabled "Remove b" "This server was removed")
+      (go! "overview")
+      (sees "a: This server was removed from the cluster")
+      (is (value "!/No quorum|no leader|3 of 3|already failing/.test(text('#banner, .tiles, .empty'))")))))
 
 (deftest zones-are-shown-with-what-their-loss-would-stop
   (with-open [cluster (qt/cluster 1 (assoc user/patient :zone "<b>east"))]

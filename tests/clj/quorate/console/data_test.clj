@@ -81,8 +81,62 @@
       (sees "does not exist")
       (is (nil? (kv/get!! store [:users 42]))))))
 
-(deftest a-permanent-key-stays-so-when-it-is-saved
-  (with-server [_ server]
+(defn- box-has [text]
+  (is (until "all('textarea')[0]?.value === args[0]" text)))
+
+;; The text stayed as it was and was read in the new format, so saving stored unrelated bytes.
+(defn- check-formats [server]
+  (doseq [[k content format converted] [["text" {:value "hello world1"} "base64" "aGVsbG8gd29ybGQx"]
+                                        ["json" {:value "[1]"} "base64" "WzFd"]
+                                        ["lines" {:value "a\r\nb"} "base64" "YQ0KYg=="]
+                                        ["binary" {:base64 "//4BAgM="} "text" nil]
+                                        ["unix" {:value "a\nb"} "crlf" nil]]]
+    (transact server "raw" (assoc content :put k))
+    (go! (str "data?key=" k))
+    (press! "Edit")
+    (fill! :encoding format)
+    (if converted
+      (box-has converted)
+      (do (sees "saving will store another value")
+          (press! "Cancel")
+          (user/sees-no-dialog)))
+    (press! "Save")
+    (sees (str "Saved " k))
+    (is (= content (dissoc (transact server "raw" {:get k}) :revision))))
+  (go! "data?key=binary")
+  (press! "Edit")
+  (fill! :value "aGk=", :encoding "text")
+  (box-has "hi")
+  (press! "Cancel"))
+
+(defn- tree-shows [text]
+  (is (until "text('.tree').endsWith(args[0])" (str "Typed keys " text))))
+
+;; Only whole keywords were found, and an open string was a syntax error.
+(defn- check-search [store]
+  (doseq [k [:config :conf/a :other ["users" "ada" 1] ["users" "adam"] ["users" "ben"] [:orders 42]]]
+    (kv/put!! store k 1))
+  (doseq [[search found] {":conf" ":config :conf/a", ":conf/" ":conf/a", "[:ord" "[:orders]", "[:orders " "[:orders 42]"
+                          "[\"users\" \"ad" "[\"users\" \"ada\"] [\"users\" \"adam\"]"
+                          "[:orders 4" "No key matches. Only a string or keyword at the end may be incomplete."}]
+    (go! (str "data?prefix=" (escaped search)))
+    (tree-shows found)))
+
+(defn- check-pages [server]
+  (dotimes [n 26]
+    (api/call server (str "PUT /pg/" (+ 100 n)) :body "v"))
+  (testing "a link reveals a key that is not on the first page"
+    (go! "data?key=pg/125")
+    (is (until "text('.tree [aria-current]') === '125'")))
+  (testing "the last page loses its only key"
+    (press! "Next")
+    (sees "Page 2")
+    (press! "Delete" "Delete")
+    (sees "Deleted" "pg/ 100 101")
+    (is (until "!/125|Page|No key/.test(text('.tree ul ul'))"))))
+
+(deftest editing-and-finding-keys
+  (with-server [store server]
     (api/call server "PUT /k" :body "old")
     (open! server "data?key=k")
     (sees "old" "No expiry")
@@ -90,7 +144,42 @@
     (fill! :value "new")
     (press! "Save")
     (sees "Saved" "No expiry")
-    (is (= "new" (api/text server "GET /k")))))
+    (is (= "new" (api/text server "GET /k")) "a permanent key stays so")
+    (testing "a dialog does not outlive its key's page"
+      (press! "Delete")
+      (go! "data?key=other")
+      (user/sees-no-dialog))
+    (testing "sizes"
+      (is (= ["999 B" "1,016 B" "1.5 KiB" "1,016 KiB"]
+             (value "args.map((await import('./_page/core/format.js')).size)" 999 1016 1536 (* 1016 1024)))))
+    (testing "formats" (check-formats server))
+    (testing "search" (check-search store))
+    (testing "pages" (check-pages server))
+    (testing "a draft outlasts someone else's first token"
+      (go! "data?key=k")
+      (press! "Edit")
+      (fill! :value "draft", :expiry "ttl", :ttl "90000")
+      (let [admin (api/with-token server {:admin true})]
+        (sees "Sign in" "Your unsaved value")
+        (user/sign-in! (:token (api/with-token admin {:read ["other"]})))
+        (sees "is not allowed")
+        (is (value "!all('textarea').length") "a token that may not read the key does not get the draft")
+        (is (= 204 (api/status admin (str "DELETE /_tokens/" (value "text('#session > .muted')")))))
+        (user/sign-in! (:token admin))
+        (box-has "draft")
+        (press! "Save")
+        (sees "Saved k" "TTL 1 d")
+        (testing "signing out asks first"
+          (press! "Edit")
+          (fill! :value "second draft")
+          (press! "Sign out")
+          (sees "Discard your changes?")
+          (press! "Cancel")
+          (box-has "second draft")
+          (user/sees-no-dialog)
+          (press! "Sign out" "Discard")
+          (sees "Sign in")
+          (sees-no "unsaved"))))))
 
 (def ^:private awkward-json "{\"id\":9007199254740993,\"id\":1.10,\"e\":1E400,\"2\":\"\\u0041,  :\",\"1\":[{},-0]}")
 
@@ -157,7 +246,23 @@
                                 answers[0]('old');
                                 await new Promise(resolve => setTimeout(resolve));
                                 lifetime.abort();
-                                return delivered")))))
+                                return delivered")))
+    ;; The Sign in page asked every two seconds, and each refusal went into the audit log.
+    (testing "a denied load is not repeated"
+      (is (= [0 0 1]
+             (browser/js "const { poll } = await import('./_page/core/poll.js');
+                          const { setTimeout: real } = window, found = [];
+                          for (const status of [401, 403, 503]) {
+                            const lifetime = new AbortController();
+                            let timers = 0;
+                            window.setTimeout = (...all) => (timers++, real(...all));
+                            await new Promise(deliver => poll(lifetime.signal,
+                              () => Promise.reject(Object.assign(new Error(), { status })), deliver));
+                            window.setTimeout = real;
+                            lifetime.abort();
+                            found.push(timers);
+                          }
+                          return found"))))))
 
 (defn- check-bounds []
   (is (> 600 (long (value "document.querySelectorAll('*').length"))))

@@ -133,7 +133,29 @@
         (press! "Delete selected letters" "Delete")
         (sees "Deleted 1 letter.")
         (is (= #{"c" "x" "y"} (set (keys (states queue)))))
-        (is (= ["z"] (map (comp :id :value) (:jobs (q/jobs (q/dead-letters queue) {})))))))))
+        (is (= ["z"] (map (comp :id :value) (:jobs (q/jobs (q/dead-letters queue) {}))))))
+      (testing "a double click acts once"
+        (user/double-click! "Retry letter z" "Requeued 1 job.")
+        (sees "Requeued 1 job." "No dead letters.")
+        (q/schedule!! queue "tick" 1 {:cron "0 3 29 2 *"})
+        (sees "0 3 29 2 *")
+        (let [before (long (:count @queue))]
+          (user/double-click! "Run now schedule tick" "Enqueued a job")
+          (is (= (inc before) (:count @queue)))))
+      (testing "a queue or log that does not exist is not shown as an empty one"
+        (q/put!! (q/queue store :post) 1)
+        (go! "queues?queue=post")
+        (sees "There is no such queue: post. Did you mean :post?")
+        (run! sees-no ["Active" "Pause" "Schedules"])
+        (press! ":post")
+        (sees "Depth 1")
+        @(q/delete! (q/queue store :post))
+        (value "controls('Pause queue')[0]?.click()")
+        (sees "There is no such queue: :post.")
+        (until "!document.body.hasAttribute('data-busy')")
+        (is (= [] (:queues (api/data server "GET /_queues?keys=edn&contains=post"))))
+        (go! "queues?log=post")
+        (sees "There is no such log: post.")))))
 
 (deftest pausing-and-running-schedules
   (with-server [store server :admin-token api/admin]

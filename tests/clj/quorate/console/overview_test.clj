@@ -2,7 +2,7 @@
   "The overview in Chromium, while jobs fail and the store fills up."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.console.browser :as browser]
-            [quorate.console.user :as user :refer [hostile open! press! sees sees-no until value with-server]]
+            [quorate.console.user :as user :refer [fill! go! hostile open! press! sees sees-no until value with-server]]
             [quorate.impl.queues.managing.attention :as attention]
             [quorate.kv :as kv]
             [quorate.queues :as q]
@@ -50,7 +50,19 @@
         (until "all('[aria-label=\"Dead letters\"] .prose').some(e => !e.click())")
         (sees "at quorate.console.overview_test")
         (press! "Close" "Overview" "mail")
-        (sees "0 ready, 1 retrying, 1 delayed")))))
+        (sees "0 ready, 1 retrying, 1 delayed"))
+      ;; They counted as ready jobs, and as dead ones for each queue that shared them.
+      (testing "the letters of a shared dead-letter queue count once, as dead"
+        (doseq [queue (map #(q/queue store % {:dead :failed}) ["sms" "push"])]
+          (q/put!! queue 1)
+          (q/dead!! (q/take!! queue) "No number"))
+        (go! "overview")
+        (sees "2 in :failed" "Ready 1 In progress 0 Retrying 1 Delayed 1 Dead 4"))
+      (testing "a search does not list the default dead-letter queues"
+        (q/put!! (q/queue store [:undead :dead]) 1)
+        (go! "queues")
+        (fill! :search "dead")
+        (is (until "text('[aria-label=Queues] tbody th a') === '[:undead :dead]'"))))))
 
 (deftest the-overview-says-what-it-leaves-out
   (with-server [store server]

@@ -55,6 +55,8 @@
       (locks/acquire! (qt/client cluster {:this-server client, :token token})
                       :invoicing {:note "Monthly run", :timeout-ms 900000})))
   (api/call server "POST /_locks/migration?ttl=900&note=Schema 42")
+  (dotimes [n 4]
+    (api/call server (str "POST /_locks/exports?ttl=900&permits=3&note=host-" n)))
   (api/with-token server {:name "shop", :read ["config/" "flags/"], :queues ["mail"]}))
 
 (defn- traffic! [store server]

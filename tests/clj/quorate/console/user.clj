@@ -49,6 +49,22 @@
   (doseq [label labels]
     (until "controls(args[0]).some(e => !e.ariaDisabled && (e.focus(), e.click(), true))" label)))
 
+(defn double-click!
+  "Clicks a button twice with the mouse, so slowly that the page shows `outcome` in between."
+  [label outcome]
+  (let [point (until "controls(args[0]).filter(e => !e.ariaDisabled).map(e => {
+                        e.scrollIntoView({ block: 'center' });
+                        const { x, y, width, height } = e.getBoundingClientRect();
+                        return [x + width / 2, y + height / 2];
+                      })[0]" label)]
+    (browser/click! point 1)
+    (sees outcome)
+    (browser/click! point 2)
+    (until "!document.body.hasAttribute('data-busy')")))
+
+(defn sees-no-dialog []
+  (is (until "!document.querySelector('dialog')")))
+
 (defn sees-disabled [label reason]
   (is (until "controls(args[0]).some(e => e.ariaDisabled && e.title.includes(args[1]))" label reason)))
 
@@ -58,6 +74,14 @@
               e.value = args[1];
               return ['input', 'change'].map(type => e.dispatchEvent(new Event(type)));
             })" (name field) text)))
+
+(defn grant!
+  "Fills the last row of a new token's grants."
+  [kind target]
+  (until "usable('.grant').slice(-1).some(({ children: [kind, target] }) => {
+            [kind.value, target.value] = args;
+            return kind.dispatchEvent(new Event('change'));
+          })" (name kind) target))
 
 (defn go!
   "Navigates within the console."

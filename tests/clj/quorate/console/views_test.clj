@@ -1,10 +1,11 @@
 (ns quorate.console.views-test
-  "Queues, logs, locks and tokens in Chromium, and every view behind nginx and on a phone."
+  "Queues, logs, locks and tokens in Chromium, and every view wherever the console can be served."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.backup :as backup]
             [quorate.clusters :as clusters]
+            [quorate.console.application :as application]
             [quorate.console.browser :as browser]
             [quorate.console.nginx :as nginx]
             [quorate.console.user :as user
@@ -12,9 +13,11 @@
             [quorate.kv :as kv]
             [quorate.locks :as locks]
             [quorate.queues :as q]
+            [quorate.ring :as ring]
             [quorate.ring.api :as api]
             [quorate.skips :as skips]
-            [quorate.test :as qt]))
+            [quorate.test :as qt]
+            [quorate.tls-test :as tls-test]))
 
 (set! *warn-on-reflection* true)
 
@@ -87,11 +90,27 @@
           (is (= "next" (:note (holder))))
           (press! "Release lock nightly" "Release")
           (sees "Released lock nightly." "No lock is held.")
-          (is (nil? (holder))))))))
+          (is (nil? (holder)))))
+      ;; Holders and buttons were separate stacks, so the button beside one holder evicted another.
+      (testing "each holder of a semaphore has its own row"
+        (doseq [n (range 1 6)]
+          (is (= 200 (api/status server (str "POST /_locks/exports?ttl=9000&permits=5&note=host-" n)))))
+        (sees "host-5")
+        (until "all('tr').filter(row => row.innerText.includes('host-2')).some(row => !all('button', row)[0].click())")
+        (is (until "text('dialog').includes('host-2')"))
+        (press! "Release")
+        (sees "Released lock exports")
+        (is (= ["host-1" "host-3" "host-4" "host-5"]
+               (map :note (:holders (api/data server "GET /_locks/exports")))))))))
 
 (defn- created-token! []
   (press! "Create")
   (let [secret (until "all('[name=secret]')[0]?.value")]
+    (browser/devtools "Browser.grantPermissions" {"permissions" ["clipboardReadWrite" "clipboardSanitizedWrite"]})
+    (sees "Sign out")
+    (press! "Copy")
+    (sees "Copied.")
+    (is (= secret (value "navigator.clipboard.readText()")))
     (press! "Close")
     secret))
 
@@ -120,10 +139,19 @@
     (let [admin (created-token!)
           _     (do (sees "ops (yours)")
                     (press! "New token")
-                    (fill! :name "shop", :read "public/\n_queues/mail", :write "inbox/", :read_edn "[:unclosed")
+                    (fill! :name "shop")
+                    (press! "Create")
+                    (sees "Without a grant")
+                    (user/grant! :read "public/ ")
+                    (press! "Create")
+                    (sees "\"public/ \" begins or ends with a space")
+                    (doseq [[kind target] [[:read "public/"] [:read "_queues/mail"] [:write "inbox/"] [:locks hostile]]]
+                      (user/grant! kind target)
+                      (press! "Add grant"))
+                    (user/grant! :read_edn "[:unclosed")
                     (press! "Create")
                     (sees "Invalid EDN")
-                    (fill! :read_edn "[:orders]", :locks hostile))
+                    (user/grant! :read_edn "[:orders]"))
           shop  (created-token!)]
       (sees hostile)
       (sees-disabled "Revoke ops" "last admin token")
@@ -159,8 +187,16 @@
       (testing "a disabled button only explains itself"
         (value "controls('Purge all')[0].click()")
         (is (until "text('#toast').includes('read-only') && !all('dialog').length")))
+      (testing "a revocation closes the dialogs"
+        (let [brief (api/with-token (assoc server :token admin) {:name "brief", :queues ["mail"]})]
+          (press! "Sign out")
+          (user/sign-in! (:token brief))
+          (press! "{:to \"ada\"}")
+          (sees "Job ada of")
+          (is (= 204 (api/status (assoc server :token admin) "DELETE /_tokens/brief")))
+          (sees "has been revoked")
+          (user/sees-no-dialog)))
       (go! "cluster")
-      (press! "Sign out")
       (user/sign-in! admin)
       (press! "Revoke shop" "Revoke")
       (sees "Revoked shop.")
@@ -180,14 +216,35 @@
     (is (until "all('main :not(pre *), nav a').every(e => e.getBoundingClientRect().right <= innerWidth)") route))
   (is (until "all('canvas').length === 4 && getComputedStyle(all('nav')[0]).display === 'flex'")))
 
-(deftest behind-nginx-and-on-a-phone
-  (if-not nginx/program
-    (skips/skip! "nginx is not installed")
-    (with-server [store server :admin-token api/admin]
-      (doseq [line ["PUT /a/b" "POST /_logs/events" "POST /_locks/nightly?ttl=9000"]]
-        (api/call server line :body (str/join (repeat 50 "wide"))))
-      (api/call server "PUT /a//b" :body "doubled")
-      (bury! (q/queue store :app/mail) "ada")
+(defn- check-console [server url]
+  (open! (assoc server :url url) "data")
+  (check-every-view)
+  (go! "data?key=a/b")
+  (press! "Edit")
+  (fill! :value url)
+  (press! "Save")
+  (sees "Saved")
+  (is (= url (api/text server "GET /a/b"))))
+
+(deftest over-https-in-an-application-behind-nginx-and-on-a-phone
+  (with-server [store server :admin-token api/admin]
+    (doseq [line ["PUT /a/b" "POST /_logs/events" "POST /_locks/nightly?ttl=9000"]]
+      (api/call server line :body (str/join (repeat 50 "wide"))))
+    (api/call server "PUT /a//b" :body "doubled")
+    (bury! (q/queue store :app/mail) "ada")
+    (testing "over HTTPS"
+      (#'tls-test/with-certificates
+       (fn [_ certificates]
+         (let [tls (update-vals (#'tls-test/files certificates "a") str)]
+           (with-open [https (ring/serve store {:port 0, :timeout-ms 50000, :admin-token api/admin, :tls tls})]
+             (check-console server (:url https))
+             (is (= "https:" (value "location.protocol"))))))))
+    (testing "in an application's own server"
+      (application/with-server (ring/handler store {:prefix "/ops/kv", :timeout-ms 50000, :admin-token api/admin})
+        #(check-console server (str % "/ops/kv"))))
+    (api/call server "PUT /a/b" :body (str/join (repeat 50 "wide")))
+    (if-not nginx/program
+      (skips/skip! "nginx is not installed")
       (nginx/with-proxy server
         (fn [origin]
           (is (= "doubled" (api/text (assoc server :url (str origin "/quorate")) "GET /a//b")))

@@ -1,8 +1,8 @@
 // The members, and changes to them.
 
 import { h } from '../core/dom.js';
-import { count, micros, none, size, time } from '../core/format.js';
-import { isMember, isStalled, margin, membership, statusOf, voters } from '../core/health.js';
+import { count, micros, none, plural, size, time } from '../core/format.js';
+import { isMember, isStalled, leaderOf, margin, membership, statusOf, voters } from '../core/health.js';
 import { needAdmin, needQuorum } from '../core/state.js';
 import { button, guardedButton, perform } from '../ui/actions.js';
 import { dialog } from '../ui/dialog.js';
@@ -25,6 +25,17 @@ async function replace(cluster, name) {
   }
 }
 
+/** @param {Cluster} cluster @param {string} name @param {string[]} rest the other voters */
+function afterRemoval(cluster, name, rest) {
+  const spare = margin(cluster, rest);
+  return [
+    'It will no longer vote or receive data.',
+    name === cluster.name && 'It is the server that shows you this console, so you will have to use another.',
+    spare > 0 ? `Afterwards, ${plural(spare, 'more server')} may fail.`
+      : 'The failure tolerance will be 0: one failure can stop writes.',
+  ].filter(Boolean).join(' ');
+}
+
 /** @param {Cluster} cluster @param {Member} member */
 function actions(cluster, { name, reachable }) {
   const blocked = needAdmin() || needQuorum() || (!isMember(cluster, name) && `${name} is not a member.`);
@@ -39,7 +50,7 @@ function actions(cluster, { name, reachable }) {
       { blocked: blocked || cannotLead, subject: name, style: 'normal' }),
     button('Replace', () => replace(cluster, name),
       { blocked: blocked || (reachable && `${name} has not failed.`), subject: name, style: 'danger' }),
-    guardedButton('Remove', [`Remove ${name} from the cluster?`, 'It will no longer vote or receive data.'],
+    guardedButton('Remove', [`Remove ${name} from the cluster?`, afterRemoval(cluster, name, rest)],
       () => change('DELETE', pathOf(name), {}, `Removed ${name}.`),
       { blocked: blocked || cannotLeave, subject: name }));
 }
@@ -48,7 +59,7 @@ function actions(cluster, { name, reachable }) {
 function role(cluster, { name, reachable, status, url }) {
   if (!reachable) return badge('unreachable', 'bad');
   if (!isMember(cluster, name)) return badge('not a member', 'warn');
-  return row(badge(status?.role ?? (url ? 'starting' : 'running'), name === cluster.leader ? 'good' : 'plain'),
+  return row(badge(status?.role ?? (url ? 'starting' : 'running'), name === leaderOf(cluster) ? 'good' : 'plain'),
     isStalled(status) && badge('stalled', 'bad'), !!status?.host_pause_ms && badge('suspended', 'bad'),
     cluster.draining?.includes(name) && badge('draining', 'warn'));
 }
@@ -77,7 +88,7 @@ function roundTrip(cluster, { name, reachable }) {
 
 /** @param {Cluster} cluster @param {Member} member */
 function lag(cluster, { name, status }) {
-  const last = statusOf(cluster, cluster.leader)?.last_log_index;
+  const last = statusOf(cluster, leaderOf(cluster))?.last_log_index;
   return last && status && isMember(cluster, name) ? count(Math.max(0, last - (status.applied_log_index ?? 0))) : none;
 }
 

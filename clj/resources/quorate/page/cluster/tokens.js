@@ -10,22 +10,7 @@ import { fromCluster } from '../ui/live.js';
 import { paged, slice } from '../ui/paging.js';
 import { badge, card, field, input, muted, notice, table } from '../ui/widgets.js';
 import { change } from './changes.js';
-
-/** @type {[Grant, string][]} */
-const kinds = [
-  ['read_keys', 'Read raw keys'], ['write_keys', 'Write raw keys'], ['read_edn', 'Read typed keys'],
-  ['write_edn', 'Write typed keys'], ['data', 'Atoms, maps and sets'], ['locks', 'Locks'],
-  ['lock_prefixes', 'Locks by prefix'], ['groups', 'Full use of groups'],
-  ['query_groups', 'Query groups'], ['submit_groups', 'Submit to groups'],
-  ['produce_queues', 'Produce for queues'], ['consume_queues', 'Consume from queues'],
-  ['administer_queues', 'Administer queues'], ['queues', 'Full use of queues'],
-  ['produce_logs', 'Produce for logs'], ['consume_logs', 'Consume from logs'],
-  ['administer_logs', 'Administer logs'], ['logs', 'Full use of logs'],
-  ['read', 'Read raw keys, _queues/ and _logs/'], ['write', 'Write raw keys, _queues/ and _logs/'],
-];
-
-/** @type {Grant[]} */
-const rawKinds = ['read', 'write', 'read_keys', 'write_keys'];
+import { grantForm } from './grants.js';
 
 /** @param {{ warnings?: string[] }} token */
 const warnings = token => (token.warnings ?? []).map(warning => notice(warning, 'warn'));
@@ -34,38 +19,46 @@ const warnings = token => (token.warnings ?? []).map(warning => notice(warning, 
 const grants = token => token.admin ? badge('admin', 'warn')
   : [(token.allows ?? []).map(sentence => h('div', {}, sentence)), warnings(token)];
 
-/** @param {Grant} kind @param {string} text */
-const parseGrants = (kind, text) => text.split('\n').filter(Boolean)
-  .map(line => line === '""' && rawKinds.includes(kind) ? '' : line);
+/** The clipboard's API exists only with HTTPS and on loopback. @param {string} secret */
+function secretBox(secret) {
+  const box = input('secret', { value: secret, readonly: true, 'aria-label': 'Token' });
+  const outcome = h('p', { class: 'muted', role: 'status' });
+  async function copy() {
+    box.select();
+    const copied = await navigator.clipboard?.writeText(secret).then(() => true, () => false);
+    outcome.textContent = copied ? 'Copied.' : 'The browser refused. The token is selected; copy it with Ctrl+C.';
+  }
+  return [h('div', { class: 'secret' }, box, button('Copy', copy, { style: 'primary' })), outcome];
+}
 
 async function create() {
   const isFirst = !!state.me?.anonymous;
   const name = input('name', { required: true });
   const admin = input('admin', { type: 'checkbox', checked: isFirst, disabled: isFirst });
-  const metrics = input('metrics', { type: 'checkbox' });
-  const fields = kinds.map(([kind]) => h('textarea', { name: kind, rows: 2, spellcheck: 'false' }));
-  const limited = h('div', { hidden: isFirst },
-    h('p', { class: 'muted' }, 'One prefix or name per line, such as users/ or :mail. "" is all raw keys.'),
-    h('div', { class: 'grants' }, kinds.map(([, label], i) => field(label, fields[i]))),
-    h('label', {}, metrics, ' Metrics of all queues and logs'));
-  admin.onchange = () => { limited.hidden = admin.checked; };
+  const limited = grantForm();
+  limited.node.hidden = isFirst;
+  admin.onchange = () => { limited.node.hidden = admin.checked; };
   /** @type {{ token: string, warnings?: string[] }} */
   let made = { token: '' };
-  const submit = async () => {
-    const wanted = admin.checked ? [] : kinds.map(([kind], i) => [kind, parseGrants(kind, fields[i].value)]);
-    const token = { name: name.value, admin: admin.checked, metrics: metrics.checked, ...Object.fromEntries(wanted) };
-    made = await post('_tokens', {}, token);
-  };
+  let warned = '';
+  async function submit() {
+    const doubts = admin.checked ? '' : limited.doubts().join(' ');
+    if (doubts && doubts !== warned) {
+      warned = doubts;
+      throw new Error(`${doubts} If you mean that, press Create again.`);
+    }
+    made = await post('_tokens', {}, { name: name.value, ...admin.checked ? { admin: true } : limited.grants() });
+  }
   const content = [
     (isFirst || state.me?.name === 'ADMIN_TOKEN')
       && notice('Once the cluster stores a token, anonymous access ends for all HTTP and JVM clients.', 'warn'),
-    field('Name', name), h('label', {}, admin, ' Admin: allow everything'), limited,
+    field('Name', name), h('label', {}, admin, ' Admin: allow everything'), limited.node,
   ];
   if (!await dialog('New token', content, { accept: 'Create', submit })) return;
   if (isFirst) switchToken(made.token);
   else refreshAll();
-  await dialog(`Token ${name.value}`, [h('p', {}, 'Copy it now. It cannot be shown again.'),
-    input('secret', { value: made.token, readonly: true, 'aria-label': 'Token' }), ...warnings(made)]);
+  await dialog(`Token ${name.value}`,
+    [h('p', {}, 'Copy it now. It cannot be shown again.'), secretBox(made.token), warnings(made)], { lasting: true });
 }
 
 /** @param {Token} token @param {Token[]} all */

@@ -21,7 +21,10 @@ export const micros = us => quantity(typeof us === 'number' ? us / 1000 : us, ' 
 export function size(bytes) {
   if (bytes === undefined) return none;
   const power = Math.min(4, Math.floor(Math.log2(bytes || 1) / 10));
-  return quantity(bytes / 1024 ** power, ` ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`);
+  const scaled = bytes / 1024 ** power;
+  const unit = ` ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
+  // Three significant digits would turn 1,016 into 1,020.
+  return scaled < 1000 ? quantity(scaled, unit) : count(Math.round(scaled)) + unit;
 }
 
 /** @param {number} [ms] */

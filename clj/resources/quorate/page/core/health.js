@@ -12,8 +12,26 @@ const causeLengthMax = 70;
 /** @param {Cluster} cluster @param {string | null} server */
 export const statusOf = (cluster, server) => cluster.members.find(({ name }) => name === server)?.status;
 
-/** The membership as the answering server knows it. @param {Cluster} cluster */
-export const membership = cluster => statusOf(cluster, cluster.name)?.members ?? [];
+/**
+ * The leader of the others, if they have removed the answering server. No one tells that server, so it sees no leader
+ * itself. A leader of an earlier term may predate its joining.
+ * @param {Cluster} cluster
+ */
+function leaderWithout(cluster) {
+  const own = statusOf(cluster, cluster.name);
+  if (!own?.members?.length) return undefined;
+  return cluster.members.find(({ status }) => status?.role === 'leader' && status !== own && status.term >= own.term
+    && status.members?.every(({ id }) => id !== own.id));
+}
+
+/** Whether the answering server was removed. @param {Cluster} cluster */
+export const isRemoved = cluster => !!leaderWithout(cluster);
+
+/** @param {Cluster} cluster */
+export const leaderOf = cluster => leaderWithout(cluster)?.name ?? cluster.leader;
+
+/** The membership as the answering server knows it, unless that is outdated. @param {Cluster} cluster */
+export const membership = cluster => statusOf(cluster, leaderWithout(cluster)?.name ?? cluster.name)?.members ?? [];
 
 /** @param {Cluster} cluster */
 export const voters = cluster => [...new Set(membership(cluster).filter(m => m.voter).map(m => m.name))];
@@ -49,15 +67,15 @@ export function failureTolerance(cluster) {
       .map(({ partition, leader, servers }) => leader ? margin(working(partition), servers) : 0)));
 }
 
-/** @param {Member} member @returns {Problem[]} */
-function memberProblems({ name, reachable, status }) {
+/** @param {Cluster} cluster @param {Member} member @returns {Problem[]} */
+function memberProblems(cluster, { name, reachable, status }) {
   const { problem, waiting_for: waiting, out_of_space: full, quota, disk, diverged = [] } = status ?? {};
   const share = quota ? quota.used_bytes / quota.bytes : 0;
   const { free_bytes: free = 0, total_bytes: total = 0 } = disk ?? {};
   /** @param {string} cause @param {string} text @param {string} server */
   const one = (cause, text, server = name) => ({ server, cause, text });
   const found = [
-    !reachable && one('Unreachable', 'Unreachable; restart or replace it.'),
+    !reachable && one('Unreachable', `Unreachable; restart ${leaderOf(cluster) ? 'or replace ' : ''}it.`),
     problem && one(full ? 'Out of space' : firstSentence(problem), problem),
     waiting && one('Waiting to join', waiting),
     !full && share > quotaShareMax && one('Quota nearly reached',
@@ -88,7 +106,8 @@ const allProblems = cluster => [
   ...(cluster.foreign ?? []).map(({ name, cluster_id }) =>
     ({ server: name, cause: 'In another cluster', text: `It belongs to another cluster, ${cluster_id}.` })),
   // An unreachable server is usually the cause of the others' problems.
-  ...cluster.members.toSorted((a, b) => Number(a.reachable) - Number(b.reachable)).flatMap(memberProblems),
+  ...cluster.members.toSorted((a, b) => Number(a.reachable) - Number(b.reachable))
+    .flatMap(member => memberProblems(cluster, member)),
   ...partitionProblems(cluster.partitions ?? []),
 ];
 
@@ -115,11 +134,16 @@ function lacksRoom(cluster) {
 /** @param {Cluster} cluster @returns {{ tone: Tone, label: string, detail: string }} */
 export function health(cluster) {
   const { leader, partitions = [] } = cluster;
+  if (isRemoved(cluster)) {
+    const detail = `This server was removed from the cluster, which goes on with ${leaderOf(cluster)} as its leader.`;
+    return { tone: 'bad', label: 'Server removed', detail };
+  }
   const leaderless = partitions.filter(partition => !partition.leader).length;
   const lost = leaderless
     ? `No leader for ${leaderless} of ${plural(partitions.length, 'partition')}: their keys are unavailable. ` : '';
   if (!leader) {
-    const detail = `${lost}Writes fail and data may be stale until a majority of the servers can reach each other.`;
+    const detail = `${lost}Writes fail and data may be stale until a majority of the servers can reach each other. `
+      + 'If a majority is lost for good, see the runbook for "quorate recover".';
     return { tone: 'bad', label: 'No quorum', detail };
   }
   if (leaderless) {

@@ -1,6 +1,6 @@
 // Repeats reads while the tab is visible.
 
-import { failure } from './api.js';
+import { failure, isDenied } from './api.js';
 
 const intervalMs = 2000;
 const intervalMsMax = 10_000;
@@ -17,7 +17,7 @@ document.addEventListener('visibilitychange', refreshAll);
 
 /**
  * Runs one `load` at a time until `lifetime` ends. Returns a function that reloads at once and discards the
- * result of the load in progress.
+ * result of the load in progress. A load that is denied is not repeated unasked, because the server audits each one.
  * @template T
  * @param {AbortSignal | undefined} lifetime
  * @param {(signal: AbortSignal) => Promise<T>} load
@@ -38,10 +38,12 @@ export function poll(lifetime, load, deliver) {
     attempt = new AbortController();
     const { signal } = attempt;
     const started = performance.now();
+    /** @type {{ value?: T, error?: Failure }} */
     const outcome = await load(signal).then(value => ({ value }), thrown => ({ error: failure(thrown) }));
     if (signal.aborted) return;
     // A slow server is asked less often.
-    timer = setTimeout(refresh, Math.min(intervalMs + 2 * (performance.now() - started), intervalMsMax));
+    const pauseMs = Math.min(intervalMs + 2 * (performance.now() - started), intervalMsMax);
+    if (!outcome.error || !isDenied(outcome.error)) timer = setTimeout(refresh, pauseMs);
     deliver(outcome);
   }
 

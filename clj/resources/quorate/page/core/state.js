@@ -1,6 +1,7 @@
 // What all views share: the cluster's status, the caller's rights, and what these rule out.
 
 import { get, isDenied, setToken } from './api.js';
+import { isRemoved } from './health.js';
 import { poll, refreshAll } from './poll.js';
 
 /** @type {{ cluster?: Cluster, me?: Identity, error?: Failure, updated?: number }} */
@@ -37,7 +38,9 @@ export function switchToken(secret) {
 
 export const needServer = () => !!state.error && 'The server is unavailable.';
 
-export const needQuorum = () => needServer() || (!state.cluster?.leader && 'The cluster has no leader.');
+export const needQuorum = () => needServer()
+  || (!!state.cluster && isRemoved(state.cluster) && 'This server was removed from the cluster; use another one.')
+  || (!state.cluster?.leader && 'The cluster has no leader.');
 
 export const needAdmin = () => !state.me?.admin && 'This requires an admin token.';
 

@@ -7,7 +7,7 @@ import { button, perform, toolbar } from '../ui/actions.js';
 import { confirm } from '../ui/dialog.js';
 import { fromCluster } from '../ui/live.js';
 import { field, form, input, row, select } from '../ui/widgets.js';
-import { editable, encodings } from '../values/encodings.js';
+import { convert, editable, encodings } from '../values/encodings.js';
 import { isJson, pretty } from '../values/pretty.js';
 import { write } from './store.js';
 
@@ -17,8 +17,10 @@ function expiryFields(original) {
   const choices = [['keep', 'Keep as it is'], ['never', 'Never'], ['ttl', 'After a TTL']];
   const mode = select('expiry', choices.slice(original ? 0 : 1));
   const seconds = input('ttl', { type: 'number', min: 1, required: true, disabled: true });
-  mode.onchange = () => { seconds.disabled = mode.value !== 'ttl'; };
+  const adapt = () => { seconds.disabled = mode.value !== 'ttl'; };
+  mode.onchange = adapt;
   return {
+    controls: [mode, seconds], adapt,
     nodes: [field('Expires', mode), field('TTL in seconds', seconds)],
     query: () => ({ keep: { keep_ttl: true }, ttl: { ttl: seconds.valueAsNumber } })[mode.value],
   };
@@ -26,9 +28,9 @@ function expiryFields(original) {
 
 /**
  * @param {AbortSignal} signal @param {Address & Entry | undefined} original undefined for a new key
- * @param {(saved?: Address) => void} finish
+ * @param {(saved?: Address) => void} finish @param {Draft} [resumed] what an earlier editor had not saved
  */
-export function editor(signal, original, finish) {
+export function editor(signal, original, finish, resumed) {
   const start = editable(original?.payload ?? { value: '' });
   const space = select('keys', [['raw', 'Raw'], ['edn', 'Typed (EDN)']], original?.keys);
   const name = input('key', { required: true });
@@ -39,17 +41,42 @@ export function editor(signal, original, finish) {
   text.value = start.encoding === 'edn' ? pretty(start.text, 'edn') : start.text;
   text.setSelectionRange(0, 0);
   const initial = text.value;
+  const controls = [space, name, encoding, text, ...expiry.controls];
+  if (resumed) for (const control of controls) control.value = resumed.fields[control.name];
+  /** The encoding of the text in the box. */
+  let format = encoding.value;
+
+  async function changeFormat() {
+    const converted = convert(text.value, format, encoding.value);
+    const warning = `The same value cannot be written as "${encodings[encoding.value].label}". `
+      + 'The text in the box will be read in that format, so saving will store another value.';
+    if (converted !== undefined) text.value = converted;
+    else if (original && !await confirm('Change the value?', warning, 'Change format')) encoding.value = format;
+    format = encoding.value;
+  }
 
   function adaptToSpace() {
     const typed = space.value === 'edn';
     for (const option of encoding.options) option.disabled = option.value === 'edn' && !typed;
-    if (!original) encoding.value = typed ? 'edn' : 'text';
     name.placeholder = typed ? '[:users 42]' : 'config/colour';
+  }
+
+  function changeSpace() {
+    adaptToSpace();
+    if (format !== 'base64') encoding.value = space.value === 'edn' ? 'edn' : 'text';
+    format = encoding.value;
+  }
+
+  /** @returns {Draft | undefined} */
+  function draft() {
+    if (text.value === initial && (!original || format === start.encoding)) return undefined;
+    return { original, fields: Object.fromEntries(controls.map(control => [control.name, control.value])) };
   }
 
   async function save() {
     if (!node.reportValidity()) return;
-    if (start.encoding !== 'edn' && isJson(initial) && !isJson(text.value)
+    const plain = format === 'base64' ? convert(text.value, format, start.encoding) ?? '' : text.value;
+    if (start.encoding !== 'edn' && isJson(initial) && !isJson(plain)
       && !await confirm('Save invalid JSON?', 'The stored value is JSON, but yours is not.', 'Save anyway')) return;
     /** @type {Address} */
     const address = { keys: space.value === 'edn' ? 'edn' : 'raw', key: original?.key ?? name.value };
@@ -72,8 +99,10 @@ export function editor(signal, original, finish) {
     field('Value', text), row(field('Format', encoding), expiry.nodes), buttons);
   node.onkeydown = event => { if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) submit(); };
   space.disabled = !state.me?.typed;
-  space.onchange = adaptToSpace;
+  space.onchange = changeSpace;
+  encoding.onchange = changeFormat;
   adaptToSpace();
+  expiry.adapt();
   queueMicrotask(() => (original ? text : name).focus());
-  return { node, isDirty: () => text.value !== initial };
+  return { node, draft };
 }

@@ -1,8 +1,9 @@
 // The state of the key tree: which folders are open, and one page of each.
 
-import { failure } from '../core/api.js';
-import { loadPage } from '../ui/paging.js';
-import { list } from './store.js';
+import { failure, isDenied } from '../core/api.js';
+import { isGap, loadPage } from '../ui/paging.js';
+import { listFolder } from './search.js';
+import { fitsUrl, list } from './store.js';
 
 /** Each open folder costs a request per refresh. */
 const openMax = 8;
@@ -11,7 +12,13 @@ const openMax = 8;
 export const folder = (keys, prefix, parent) => ({ keys, prefix, parent, trail: [], opened: 0, children: [] });
 
 /** The text with which the folder's keys start: `[:users ` for `[:users]`. @param {Folder} folder */
-export const stem = ({ keys, prefix }) => keys === 'raw' ? prefix : prefix.replace(/"$/, '').replace(/]$/, ' ');
+export function stem({ keys, prefix, incomplete }) {
+  if (keys === 'raw') return prefix;
+  return incomplete?.length ? prefix.replace(/"?]?$/, '') : prefix.replace(/"$/, '').replace(/]$/, ' ');
+}
+
+/** @param {Folder} one @param {Address} address */
+const covers = (one, { keys, key }) => keys === one.keys && key.startsWith(stem(one));
 
 /** @param {Folder[]} folders @returns {Folder[]} */
 const allOpen = folders => folders.flatMap(one => one.opened ? [one, ...allOpen(one.children)] : []);
@@ -36,11 +43,15 @@ export function open(roots, target) {
 
 /** @param {Folder} target @param {AbortSignal} signal */
 async function loadOne(target, signal) {
-  const { keys, prefix, trail, children } = target;
+  const { keys, children } = target;
+  const pageAt = (/** @type {string[]} */ trail) =>
+    loadPage(trail, paging => listFolder(target, paging, signal), found => [...found.keys, ...found.prefixes]);
   try {
-    const page = await loadPage(trail, paging => list(keys, { ...paging, prefix, delimiter: '/' }, signal),
-      found => [...found.keys, ...found.prefixes]);
+    let page = await pageAt(target.trail);
+    // The last page's keys are gone.
+    while (isGap(page) && !page.next) page = await pageAt(page.trail.slice(0, -1));
     signal.throwIfAborted();
+    target.trail = page.trail;
     target.page = page;
     target.error = undefined;
     target.children = page.items.flatMap(found => found.prefix ?? [])
@@ -57,9 +68,23 @@ async function loadOne(target, signal) {
  */
 export async function load(folders, reveal, signal, depth = 1) {
   for (const one of folders) {
-    if (depth < openMax && reveal?.keys === one.keys && reveal.key.startsWith(stem(one))) one.opened ||= 1;
+    if (depth < openMax && reveal && covers(one, reveal)) one.opened ||= 1;
     if (!one.opened) continue;
-    if (!one.fixed) await loadOne(one, signal);
+    if (!one.fixed && !(one.error && isDenied(one.error))) await loadOne(one, signal);
     await load(one.children, reveal, signal, depth + 1);
   }
+}
+
+/**
+ * The open folder that has the key at `address`, or a folder of it, on another page than the one that it shows.
+ * @param {Folder[]} folders @param {Address} address @param {AbortSignal} signal @returns {Promise<Folder | undefined>}
+ */
+export async function hiding(folders, address, signal) {
+  const one = folders.find(each => covers(each, address));
+  if (!one?.opened) return undefined;
+  if (one.children.some(child => covers(child, address))) return hiding(one.children, address, signal);
+  const { items = [], trail = [], next } = one.page ?? {};
+  const isIt = (/** @type {Listed} */ { key }) => key === address.key;
+  if (!(next || trail.length) || items.some(isIt) || !fitsUrl(address.key)) return undefined;
+  return (await list(address.keys, { prefix: address.key, limit: 1 }, signal)).keys.some(isIt) ? one : undefined;
 }

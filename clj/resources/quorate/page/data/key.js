@@ -9,7 +9,7 @@ import { badge, code, empty, notice, row } from '../ui/widgets.js';
 import { kindOf, valueBlock } from '../values/display.js';
 import { toBytes } from '../values/encodings.js';
 import { editor } from './editor.js';
-import { read, write } from './store.js';
+import { reader, write } from './store.js';
 
 /** @param {Expiry} expiry */
 function expiryBadge({ ttl_ms, expires_at, ephemeral }) {
@@ -18,27 +18,29 @@ function expiryBadge({ ttl_ms, expires_at, ephemeral }) {
   return ephemeral ? badge('Ephemeral', 'warn') : badge('No expiry');
 }
 
-/** @param {AbortSignal} signal @param {Address} address @returns {View} */
-export function keyView(signal, address) {
+/** @param {AbortSignal} signal @param {Address} address @param {Draft} [unsaved] @returns {View} */
+export function keyView(signal, address, unsaved) {
   const value = h('div', { class: 'live' });
   const form = h('div');
   /** @type {Entry | undefined} */
   let known;
   let description = '';
-  /** @type {{ revision: number, isDirty: () => boolean } | undefined} */
-  let draft;
+  /** @type {{ revision: number, draft: () => Draft | undefined } | undefined} */
+  let editing;
+  // It shows an earlier value, so it waits until the present token has read the key.
+  let waiting = unsaved;
 
-  /** @param {Entry} entry */
-  function edit(entry) {
-    const editing = new AbortController();
-    const { node, isDirty } = editor(AbortSignal.any([signal, editing.signal]), { ...address, ...entry }, () => {
-      editing.abort();
-      draft = undefined;
+  /** @param {Entry} entry @param {Draft} [resumed] */
+  function edit(entry, resumed) {
+    const lifetime = new AbortController();
+    const { node, draft } = editor(AbortSignal.any([signal, lifetime.signal]), { ...address, ...entry }, () => {
+      lifetime.abort();
+      editing = undefined;
       form.replaceChildren();
       heading.focus();
       status.redraw();
-    });
-    draft = { revision: entry.revision, isDirty };
+    }, resumed);
+    editing = { revision: entry.revision, draft };
     form.replaceChildren(node);
     status.redraw();
   }
@@ -61,19 +63,24 @@ export function keyView(signal, address) {
       description = entry ? `${kindOf(entry.payload)}, ${size(toBytes(entry.payload).length)}` : '';
     }
     known = entry;
-    value.hidden = !!draft && draft.revision === entry?.revision;
+    value.hidden = !!editing && editing.revision === entry?.revision;
     if (!entry) return empty('This key does not exist. It may have expired or been deleted.');
     return [
       h('div', { class: 'split' },
         row(badge(description), badge(`Revision ${entry.revision}`), entry.expiry && expiryBadge(entry.expiry)),
-        !draft && actions(entry)),
-      draft && !value.hidden
+        !editing && actions(entry)),
+      editing && !value.hidden
         && notice('This key changed while you were editing. Copy your text, cancel and edit again. It is now:', 'warn'),
     ];
   }
 
   const heading = h('h2', { tabindex: -1 }, code(address.key));
-  const status = live(signal, async attempt => ({ entry: await read(address, known, attempt) }),
-    render, { local: true });
-  return { nodes: [heading, status.node, value, form], isDirty: () => !!draft?.isDirty() };
+  const read = reader(address);
+  const status = live(signal, async attempt => {
+    const entry = await read(known, attempt);
+    if (waiting?.original) edit(waiting.original, waiting);
+    waiting = undefined;
+    return { entry };
+  }, render, { local: true });
+  return { nodes: [heading, status.node, value, form], draft: () => waiting ?? editing?.draft() };
 }

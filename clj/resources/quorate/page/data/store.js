@@ -7,7 +7,7 @@ import { fromBytes, toBytes } from '../values/encodings.js';
 const consistency = () => state.cluster?.leader ? undefined : 'local';
 
 /** @param {string} key */
-const fitsUrl = key => encodeURIComponent(key).length < 2000;
+export const fitsUrl = key => encodeURIComponent(key).length < 2000;
 
 /**
  * Browsers and proxies normalize paths, which would select another key. Such keys go through transactions, which
@@ -25,10 +25,15 @@ const unless = status => (/** @type {unknown} */ thrown) => {
 /** @param {Space} keys @param {Query} query @param {AbortSignal} signal */
 export const list = (keys, query, signal) => get('_keys', { keys, consistency: consistency(), ...query }, signal);
 
-/** @param {Address} address @param {AbortSignal} signal @returns {Promise<Entry | undefined>} */
-async function readValue({ keys, key }, signal) {
+/**
+ * A listing can be read from the local replica, whereas a transaction needs a quorum.
+ * @param {Address} address @param {boolean} isListed @param {AbortSignal} signal @returns {Promise<Entry | undefined>}
+ */
+async function readValue({ keys, key }, isListed, signal) {
   if (!fitsPath(key)) {
-    const { results: [found] } = await post('_txn', { keys }, transaction([], { get: key }));
+    const found = isListed
+      ? (await list(keys, { prefix: key, limit: 1, values: true }, signal)).keys.find(one => one.key === key)
+      : (await post('_txn', { keys }, transaction([], { get: key }))).results[0];
     return found ? { revision: found.revision, payload: found } : undefined;
   }
   const response = await request('GET', encodeURIComponent(key), { keys, consistency: consistency() }, { signal })
@@ -42,20 +47,23 @@ async function readValue({ keys, key }, signal) {
 }
 
 /**
- * The key's entry, if it exists. Its value is fetched only if it has changed since `known`.
- * @param {Address} address @param {Entry | undefined} known @param {AbortSignal} signal
- * @returns {Promise<Entry | undefined>}
+ * A function that returns the key's entry, if it exists. It fetches the value only if that has changed since `known`.
+ * @param {Address} address @returns {(known: Entry | undefined, signal: AbortSignal) => Promise<Entry | undefined>}
  */
-export async function read(address, known, signal) {
-  const query = { prefix: address.key, limit: 1, ttl: !consistency(), rights: true };
-  // A grant may cover a key, but not the key as a prefix.
-  const page = fitsUrl(address.key) ? await list(address.keys, query, signal).catch(unless(403)) : undefined;
-  const first = page?.keys[0];
-  const isSame = first?.key === address.key;
-  const entry = isSame && first.revision === known?.revision ? known : await readValue(address, signal);
-  // The server may spell an EDN key differently.
-  const listed = isSame || first?.revision === entry?.revision ? first : undefined;
-  return entry && { ...entry, writable: listed?.writable, expiry: query.ttl ? listed : undefined };
+export function reader(address) {
+  let mayList = fitsUrl(address.key);
+  return async (known, signal) => {
+    const query = { prefix: address.key, limit: 1, ttl: !consistency(), rights: true };
+    // A grant may cover a key, but not the key as a prefix.
+    const page = mayList ? await list(address.keys, query, signal).catch(unless(403)) : undefined;
+    mayList = !!page;
+    const first = page?.keys[0];
+    const isSame = first?.key === address.key;
+    const entry = isSame && first.revision === known?.revision ? known : await readValue(address, isSame, signal);
+    // The server may spell an EDN key differently.
+    const listed = isSame || first?.revision === entry?.revision ? first : undefined;
+    return entry && { ...entry, writable: listed?.writable, expiry: query.ttl ? listed : undefined };
+  };
 }
 
 /** @param {object[]} guards @param {object} operation */

@@ -6,19 +6,19 @@ import { poll } from '../core/poll.js';
 import { href } from '../core/route.js';
 import { needTyped, state } from '../core/state.js';
 import { pager } from '../ui/paging.js';
-import { close, folder, load, open, stem } from './folders.js';
+import { close, folder, hiding, load, open, stem } from './folders.js';
+import { typedSearch } from './search.js';
 
 const spaceNames = { raw: 'Raw keys', edn: 'Typed keys' };
 
-/** What a search for `text` means among typed keys. @param {string} text */
-function typedPrefix(text) {
-  if (text.startsWith('[')) return text.endsWith(']') ? text : `${text}]`;
-  return /^$|^[:#]|^".*"$/.test(text) ? text : JSON.stringify(text.replace(/^"/, ''));
-}
+const noMatch = {
+  raw: 'No key has this prefix.',
+  edn: 'No key matches. Only a string or keyword at the end may be incomplete.',
+};
 
 /** A restricted token cannot list the top, so its prefixes stand in. @param {Space} keys @param {string} search */
 function root(keys, search) {
-  const top = { ...folder(keys, keys === 'raw' ? search : typedPrefix(search)), opened: 1 };
+  const top = { ...folder(keys, search), ...keys === 'edn' && typedSearch(search), opened: 1 };
   const raw = [...state.me?.read ?? [], ...state.me?.read_keys ?? []]
     .filter(prefix => !prefix.startsWith('_')); // those grant queues and logs
   const granted = state.me?.admin ? [''] : [...new Set(keys === 'raw' ? raw : state.me?.roots_edn)];
@@ -54,12 +54,17 @@ export function keyTree(signal) {
   node.onkeydown = moveFocus;
   /** @type {Folder[]} */
   let roots = [];
-  /** @type {{ search?: string, selected?: Address, reveal?: Address }} */
+  /** @type {{ search?: string, selected?: Address, reveal?: Address, hiddenIn?: Folder }} */
   let shown = {};
 
   const draw = () => patch(node, roots.map(branch));
-  const refresh = poll(signal, attempt => load(roots, shown.reveal, attempt), () => {
+  // The key's own pane reports why it cannot be read.
+  const refresh = poll(signal, async attempt => {
+    await load(roots, shown.reveal, attempt);
+    return shown.selected && hiding(roots, shown.selected, attempt);
+  }, ({ value }) => {
     shown.reveal = undefined;
+    shown.hiddenIn = value;
     draw();
   });
 
@@ -94,11 +99,13 @@ export function keyTree(signal) {
     const binary = (/** @type {string} */ base64) => remark(`base64 ${visible(base64)} (cannot be opened here)`);
     return [
       error ? remark(error.message) : !page && !fixed && remark('Loading…'),
+      one === shown.hiddenIn && shown.selected && [leaf(one, shown.selected.key),
+        h('li', { class: 'remark elsewhere', 'data-id': 'elsewhere' }, 'is on another page')],
       children.map(branch),
       page && [
         page.items.filter(item => !item.prefix)
           .map(item => item.key ? leaf(one, item.key) : binary(item.key_base64 ?? item.prefix_base64 ?? '')),
-        !page.items.length && !page.next && remark(shown.search ? 'No key has this prefix.' : 'No keys.'),
+        !page.items.length && !page.next && remark(shown.search && !one.parent ? noMatch[one.keys] : 'No keys.'),
         h('li', { 'data-id': 'pager' }, pager(page, trail => {
           one.trail = trail;
           refresh();

@@ -13,14 +13,14 @@ import { keyTree } from './tree.js';
 /** @param {Query} parameters */
 const go = parameters => location.assign(href('data', parameters));
 
-/** @param {AbortSignal} signal @param {string} prefix @returns {View} */
-function newKeyView(signal, prefix) {
+/** @param {AbortSignal} signal @param {string} prefix @param {Draft} [unsaved] @returns {View} */
+function newKeyView(signal, prefix, unsaved) {
   let finished = false;
-  const { node, isDirty } = editor(signal, undefined, saved => {
+  const { node, draft } = editor(signal, undefined, saved => {
     finished = true;
     go({ ...saved, prefix });
-  });
-  return { nodes: [h('h2', {}, 'New key'), node], isDirty: () => !finished && isDirty() };
+  }, unsaved);
+  return { nodes: [h('h2', {}, 'New key'), node], draft: () => finished ? undefined : draft() };
 }
 
 const introduction = () => ({
@@ -28,8 +28,8 @@ const introduction = () => ({
     'HTTP clients use raw keys by default; Clojure and Java programs use typed keys.')],
 });
 
-/** @param {AbortSignal} signal @param {URLSearchParams} initial @returns {View} */
-export function dataView(signal, initial) {
+/** @param {AbortSignal} signal @param {URLSearchParams} initial @param {Draft} [unsaved] @returns {View} */
+export function dataView(signal, initial, unsaved) {
   const tree = keyTree(signal);
   const search = input('prefix', { type: 'search', placeholder: 'users/ or [:users]', 'aria-label': 'Key prefix' });
   const pane = h('section', { class: 'card', 'aria-label': 'Key' });
@@ -40,16 +40,16 @@ export function dataView(signal, initial) {
   /** @type {View} */
   let detail;
 
-  /** @param {URLSearchParams} parameters */
-  function update(parameters) {
+  /** @param {URLSearchParams} parameters @param {Draft} [draft] */
+  function update(parameters, draft) {
     const prefix = parameters.get('prefix') ?? '';
     const key = parameters.get('key');
     /** @type {Address | undefined} */
     const address = key ? { keys: parameters.get('keys') === 'edn' ? 'edn' : 'raw', key } : undefined;
     lifetime.abort();
     lifetime = new AbortController();
-    detail = address ? keyView(lifetime.signal, address)
-      : parameters.has('new') ? newKeyView(lifetime.signal, prefix) : introduction();
+    detail = address ? keyView(lifetime.signal, address, draft)
+      : parameters.has('new') ? newKeyView(lifetime.signal, prefix, draft) : introduction();
     pane.replaceChildren(h('a', { class: 'back', href: href('data', { prefix }) }, '← All keys'), ...detail.nodes);
     layout.classList.toggle('selected', !!address || parameters.has('new'));
     search.value = prefix;
@@ -57,13 +57,13 @@ export function dataView(signal, initial) {
   }
 
   signal.addEventListener('abort', () => lifetime.abort());
-  update(initial);
+  update(initial, unsaved);
   const { me } = state;
   const writable = !!me?.admin || [me?.write, me?.write_keys, me?.write_edn, me?.data].some(grants => grants?.length);
   const create = fromCluster(signal, () =>
     toolbar(button('New key', () => go({ new: true, prefix: search.value }), { blocked: needWrite({ writable }) })));
   return {
     nodes: [h('div', { class: 'split title' }, h('h1', {}, 'Data'), create), layout],
-    update, isDirty: () => !!detail.isDirty?.(),
+    update, draft: () => detail.draft?.(),
   };
 }

@@ -8,20 +8,29 @@ import { needAdmin, needQuorum, needTyped, state } from '../core/state.js';
 import { guardedButton } from '../ui/actions.js';
 import { live } from '../ui/live.js';
 import { catalog } from '../ui/paging.js';
-import { card, code, empty, muted, notice, since, table } from '../ui/widgets.js';
+import { card, code, detail, empty, muted, notice, since, table } from '../ui/widgets.js';
 
 const unfoldedMax = 3;
-
-/** @param {string} [server] */
-const who = server => server === 'http' ? 'HTTP client' : visible(server ?? 'unknown');
+const noteLengthMax = 200;
+const holdersListedMax = 20; // by the server
 
 /** @param {Contender} contender */
-const line = ({ server, token, since: when, note, note_edn }) => h('li', { 'data-id': token },
-  h('b', {}, who(server)), when && [' since ', since(when)],
-  h('div', { class: 'muted' }, shorten(note ?? note_edn ?? '', 200)));
+const who = ({ holder, server }) => visible(holder ?? (server === 'http' ? 'HTTP client' : server ?? 'unknown'));
 
-/** @param {Contender[]} listed @param {number} total */
-function contenders(listed, total) {
+/** @param {Contender} contender */
+const noteOf = ({ note, note_edn }) => visible(shorten(note ?? note_edn ?? '', noteLengthMax));
+
+/** @param {Contender} contender */
+const description = contender => [
+  h('b', {}, who(contender)), contender.since && [' since ', since(contender.since)],
+  h('div', { class: 'muted' }, noteOf(contender)),
+];
+
+/** @param {Contender} waiter */
+const line = waiter => h('li', { 'data-id': waiter.token }, description(waiter));
+
+/** @param {LockState} lock */
+function waiters({ waiters: listed, waiting: total }) {
   if (!total) return muted('Nobody');
   return [
     h('ol', { class: 'contenders' }, listed.slice(0, unfoldedMax).map(line)),
@@ -31,26 +40,38 @@ function contenders(listed, total) {
   ];
 }
 
-/** The fencing token keeps a late click from evicting the next holder. @param {LockState} lock */
-const releaseButtons = lock => lock.holders.map(({ server, token }) => {
+/** The fencing token keeps a late click from evicting the next holder. @param {Holding} holding */
+function releaseButton({ lock, holder }) {
+  if (!holder) return undefined;
   const { name, keys } = listedName(lock.name);
-  const subject = `lock ${visible(name)}${lock.holders.length > 1 ? ` (token ${token})` : ''}`;
-  const consequence = `Its holder (${who(server)}, fencing token ${token}) loses it at once, but may keep running. `
-    + 'Stop the holder first unless its writes are fenced.';
-  return h('div', { 'data-id': token }, guardedButton('Release', [`Release ${subject}?`, consequence], async () => {
-    await request('DELETE', `_locks/${encodeURIComponent(name)}`, { keys, fencing_token: token });
+  const subject = `lock ${visible(name)}${lock.holders.length > 1 ? ` (token ${holder.token})` : ''}`;
+  const note = noteOf(holder) && ` and the note "${noteOf(holder)}"`;
+  const consequence = `It is held by ${who(holder)}, with the fencing token ${holder.token}${note}. `
+    + 'That holder loses it at once, but may keep running. Stop it first unless its writes are fenced.';
+  return guardedButton('Release', [`Release ${subject}?`, consequence], async () => {
+    await request('DELETE', `_locks/${encodeURIComponent(name)}`, { keys, fencing_token: holder.token });
     return `Released ${subject}.`;
-  }, { blocked: needQuorum(), subject }));
-});
+  }, { blocked: needQuorum(), subject });
+}
+
+/** One row for each holder, so that a button is level with the holder that it evicts. @param {LockState} lock */
+const holdings = lock => (lock.holders.length ? lock.holders : [undefined])
+  .map((holder, index) => /** @type {Holding} */ ({ lock, holder, index }));
+
+/** @param {Holding} holding */
+function lockCell({ lock: { name, holders }, index }) {
+  const all = holders.length < holdersListedMax ? holders.length : `at least ${holders.length}`;
+  return [code(listedName(name).name), holders.length > 1 && detail(`Holder ${index + 1} of ${all}`)];
+}
 
 /** @param {LockState[]} locks @param {string} noMatch */
-const lockTable = (locks, noMatch) => table(locks, lock => lock.name,
+const lockTable = (locks, noMatch) => table(locks.flatMap(holdings), row => `${row.holder?.token} ${row.lock.name}`,
   noMatch || (state.me?.admin ? 'No lock is held.' : 'No lock that your token can use is held.'), [
-    ['Lock', lock => code(listedName(lock.name).name)],
-    ['Held by', lock => contenders(lock.holders, lock.holders.length), 'wide'],
-    ['Waiting, in order', lock => contenders(lock.waiters, lock.waiting), 'wide'],
-    ['Fencing token', lock => lock.holders.map(({ token }) => h('div', {}, token)), 'number'],
-    !needAdmin() && ['Actions', releaseButtons, 'actions'],
+    ['Lock', lockCell],
+    ['Held by', ({ holder }) => holder ? description(holder) : none, 'wide'],
+    ['Waiting, in order', ({ lock, index }) => index === 0 && waiters(lock), 'wide'],
+    ['Fencing token', ({ holder }) => holder?.token, 'number'],
+    !needAdmin() && ['Actions', releaseButton, 'actions'],
   ]);
 
 /** @param {Responses['_clients']} report */

@@ -6,7 +6,7 @@ import { atLeast, count, duration, plural } from '../core/format.js';
 import { allNames } from '../core/names.js';
 import { href } from '../core/route.js';
 import {
-  attentionBadges, byUrgency, deadCell, nameLink, noneListed, toneOf, withoutLetters,
+  attentionBadges, byUrgency, deadCell, nameLink, noneListed, splitLetters, toneOf, withoutLetters,
 } from '../queues/summary.js';
 import { live } from '../ui/live.js';
 import { card, muted, notice, row, table, tiles } from '../ui/widgets.js';
@@ -17,14 +17,15 @@ const rowsMax = 10;
 /** @param {Queue[]} queues */
 function totals(queues) {
   const capped = queues.some(queue => queue.capped);
-  /** @param {string} label @param {(queue: Queue) => number} jobs @param {Tone} [tone] if there are any */
-  function tile(label, jobs, tone) {
-    const sum = queues.reduce((total, queue) => total + jobs(queue), 0);
-    return /** @type {Tile} */ ([label, atLeast(sum, { capped }), undefined, sum ? tone : undefined]);
-  }
+  const { dead, working } = splitLetters(queues);
+  /** @param {(queue: Queue) => number} jobs */
+  const sum = jobs => working.reduce((total, queue) => total + jobs(queue), 0);
+  /** @param {string} label @param {number} n @param {Tone} [tone] if there are any @returns {Tile} */
+  const tile = (label, n, tone) => [label, atLeast(n, { capped }), undefined, n ? tone : undefined];
   return tiles([
-    tile('Ready', q => q.ready), tile('In progress', q => q.held), tile('Retrying', q => q.retrying, 'warn'),
-    tile('Delayed', q => q.delayed - q.retrying), tile('Dead', q => q.dead, 'bad'),
+    tile('Ready', sum(q => q.ready)), tile('In progress', sum(q => q.held)),
+    tile('Retrying', sum(q => q.retrying), 'warn'), tile('Delayed', sum(q => q.delayed - q.retrying)),
+    tile('Dead', dead, 'bad'),
   ]);
 }
 

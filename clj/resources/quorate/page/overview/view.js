@@ -2,7 +2,7 @@
 
 import { h } from '../core/dom.js';
 import { count, none, plural, size } from '../core/format.js';
-import { failureTolerance, health, isMember, problems, statusOf, voters } from '../core/health.js';
+import { failureTolerance, health, isMember, isRemoved, problems, statusOf, voters } from '../core/health.js';
 import { href } from '../core/route.js';
 import { state } from '../core/state.js';
 import { fromCluster } from '../ui/live.js';
@@ -29,6 +29,10 @@ function summary(cluster) {
   const versions = [...new Set(members.flatMap(({ version }) => version ?? []))].sort();
   const leadership = cluster.leader ? `Leader ${cluster.leader}, term ${term}` : 'No leader';
   const found = problems(cluster);
+  const problemCard = found.length > 0
+    && card('Problems', h('ul', { class: 'problems' }, found.map(text => h('li', {}, text))));
+  // Its figures would describe a cluster that it no longer hears from.
+  if (isRemoved(cluster)) return problemCard;
   return [
     tiles([
       // The banner has the details of an outage.
@@ -42,7 +46,7 @@ function summary(cluster) {
         : ['Free disk', size(disk?.free_bytes), 'On this server'],
       ['Version', versions.join(', '), `Cluster version ${level ?? none}`, versions.length > 1 ? 'warn' : undefined],
     ]),
-    found.length > 0 && card('Problems', h('ul', { class: 'problems' }, found.map(text => h('li', {}, text)))),
+    problemCard,
   ];
 }
 

@@ -3,10 +3,10 @@
 import { get, request } from '../core/api.js';
 import { count, size, visible } from '../core/format.js';
 import { guardedButton } from '../ui/actions.js';
-import { live } from '../ui/live.js';
 import { paged, slice } from '../ui/paging.js';
 import { card, code, table, tiles } from '../ui/widgets.js';
 import { preview } from '../values/display.js';
+import { ifExists } from './existence.js';
 import { needChange, withRights } from './target.js';
 
 /** @param {Reader} reader */
@@ -49,9 +49,6 @@ function entries(signal, { path, keys }) {
 }
 
 /** @param {AbortSignal} signal @param {Target} target */
-export const logDetails = (signal, target) => [
-  live(signal, attempt => get([target.path, '/stats'], { keys: target.keys }, attempt),
-    log => tiles([['Retained entries', count(log.count)], ['Size', size(log.bytes)]])).node,
-  card('Readers', readers(signal, target)),
-  card('Entries', entries(signal, target)),
-];
+export const logDetails = (signal, target) => ifExists(signal, 'log', target,
+  [card('Readers', readers(signal, target)), card('Entries', entries(signal, target))],
+  log => tiles([['Retained entries', count(log.count)], ['Size', size(log.bytes)]]));

@@ -4,13 +4,13 @@ import { get, request } from '../core/api.js';
 import { h } from '../core/dom.js';
 import { atLeast, count, duration, plural, size, visible } from '../core/format.js';
 import { button, perform } from '../ui/actions.js';
-import { live } from '../ui/live.js';
 import { badge, muted, row, tiles } from '../ui/widgets.js';
 import { deadLetters } from './dead-letters.js';
+import { ifExists } from './existence.js';
 import { jobs } from './jobs.js';
 import { schedules } from './schedules.js';
-import { attentionBadges } from './summary.js';
-import { mayChange, needChange } from './target.js';
+import { attentionBadges, sharedIn } from './summary.js';
+import { conflict, mayChange, needChange } from './target.js';
 import { throughput } from './throughput.js';
 
 /** @param {Queue} queue */
@@ -38,14 +38,19 @@ const figures = queue => tiles([
     queue.processes.map(({ server, threads }) => `${threads} on ${server}`).join(', ') || 'No JVM workers'],
   ['Completed', count(queue.completed), 'Jobs'],
   ['Failed', count(queue.failed), 'Attempts'],
-  ['Dead letters', count(queue.dead), '', queue.dead ? 'bad' : undefined],
+  ['Dead letters', count(queue.dead), sharedIn(queue), queue.dead ? 'bad' : undefined],
 ]);
 
 /** @param {Target} target @param {boolean} [paused] */
 function pauseButton(target, paused) {
   const [label, verb, done] = paused ? ['Resume', 'resume', 'Resumed'] : ['Pause', 'pause', 'Paused'];
-  const change = () => request('POST', `${target.path}/${verb}`, { keys: target.keys })
-    .then(() => `${done} ${visible(target.name)}.`);
+  const { path, keys, name } = target;
+  async function change() {
+    // It may have been deleted since the last refresh.
+    if ((await get([path, '/stats'], { keys })).missing) throw conflict('There is no such queue.');
+    await request('POST', `${path}/${verb}`, { keys });
+    return `${done} ${visible(name)}.`;
+  }
   const toggle = button(label, () => perform(change),
     { blocked: needChange(target), style: paused ? 'primary' : 'normal', subject: 'queue' });
   toggle.dataset.id = 'pause'; // one element for both labels, so that it keeps the focus
@@ -68,11 +73,6 @@ function status(target, queue) {
 /** @param {AbortSignal} signal @param {Target} target */
 export function queueDetails(signal, target) {
   const plot = throughput(signal);
-  const summary = live(signal, async attempt => {
-    const queue = await get([target.path, '/stats'], { keys: target.keys }, attempt);
-    target.rights = queue;
-    plot.record(queue);
-    return queue;
-  }, queue => [status(target, queue), figures(queue)]);
-  return [summary.node, plot.node, deadLetters(signal, target), jobs(signal, target), schedules(signal, target)];
+  const cards = [plot.node, deadLetters(signal, target), jobs(signal, target), schedules(signal, target)];
+  return ifExists(signal, 'queue', target, cards, queue => [status(target, queue), figures(queue)], plot.record);
 }

@@ -2,10 +2,10 @@
 
 import { h } from '../core/dom.js';
 import { count } from '../core/format.js';
-import { listedName } from '../core/names.js';
+import { allNames, listedName } from '../core/names.js';
 import { href } from '../core/route.js';
 import { state } from '../core/state.js';
-import { badge, code } from '../ui/widgets.js';
+import { badge, code, detail } from '../ui/widgets.js';
 
 /** Most urgent first. @type {Record<Attention, [label: string, tone: Tone]>} */
 const reasons = {
@@ -30,13 +30,30 @@ export const toneOf = ({ attention }) => reasons[attention[0]][1];
 export const attentionBadges = ({ attention }, evident = []) =>
   attention.filter(reason => !evident.includes(reason)).map(reason => badge(...reasons[reason]));
 
-/** @param {Queue} queue */
-export const deadCell = ({ dead }) => dead ? badge(count(dead), 'bad') : count(dead);
+/** Where the letters are, if other queues may have theirs there too. @param {Queue} queue */
+export const sharedIn = ({ dead, dead_edn }) => dead > 0 && !!dead_edn && ['in ', code(dead_edn)];
 
-/** Leaves out the default dead-letter queues, whose letters count with their own queue. @param {Queue[]} queues */
-export function withoutLetters(queues) {
-  const letters = new Set(queues.map(({ name }) => `[${name} :dead]`));
-  return queues.filter(({ name }) => !letters.has(name));
+/** @param {Queue} queue */
+export const deadCell = queue =>
+  queue.dead ? [badge(count(queue.dead), 'bad'), sharedIn(queue) && detail(sharedIn(queue))] : count(queue.dead);
+
+/**
+ * Leaves out the default dead-letter queues, whose letters count with their own queue, unless some have failed in turn.
+ * @param {Queue[]} queues
+ */
+export const withoutLetters = queues => queues.filter(({ source_edn, dead }) => !source_edn || dead);
+
+/**
+ * The number of dead letters, each counted once however many queues share its queue, and the queues that hold none.
+ * @param {Queue[]} queues
+ */
+export function splitLetters(queues) {
+  const edn = (/** @type {Queue} */ { name }) => allNames() ? name : JSON.stringify(name);
+  const letters = new Map(queues.map(queue => [queue.dead_edn ?? `[${edn(queue)} :dead]`, queue.dead]));
+  return {
+    dead: [...letters.values()].reduce((sum, n) => sum + n, 0),
+    working: queues.filter(queue => !letters.has(edn(queue))),
+  };
 }
 
 /** @param {string} kind @param {string} item */

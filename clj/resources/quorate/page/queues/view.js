@@ -11,8 +11,8 @@ import { logDetails } from './log.js';
 import { queueDetails } from './queue.js';
 import { attentionBadges, deadCell, nameLink, noneListed, withoutLetters } from './summary.js';
 
-/** @param {Queue[]} all @param {string} noMatch */
-const queueTable = (all, noMatch) => table(withoutLetters(all), q => q.name, noMatch || noneListed('queue', 'job'), [
+/** @param {Queue[]} queues @param {string} noMatch */
+const queueTable = (queues, noMatch) => table(queues, q => q.name, noMatch || noneListed('queue', 'job'), [
   ['Queue', q => row(nameLink('queue', q.name), attentionBadges(q, ['dead_letters']))],
   ['Depth', q => count(q.count), 'number'],
   ['Ready', q => atLeast(q.ready, q), 'number'],
@@ -50,7 +50,8 @@ export function queuesView(signal, parameters) {
   return {
     nodes: [
       h('h1', {}, 'Queues and logs'),
-      catalog(signal, 'Queues', (query, attempt) => get('_queues', { ...query, keys }, attempt), queueTable),
+      catalog(signal, 'Queues', (query, attempt) => get('_queues', { ...query, keys }, attempt)
+        .then(page => ({ ...page, details: withoutLetters(page.details) })), queueTable),
       catalog(signal, 'Logs', (query, attempt) => get('_logs', { ...query, keys }, attempt), logTable),
     ],
   };

@@ -34,6 +34,20 @@ export async function perform(action) {
 }
 
 /**
+ * Makes a double click, or Enter held down, press one button once. This is not left to each button, because the
+ * second click may land on a dialog or on the row that has moved up. Paging and folding change nothing, so they repeat.
+ */
+export function ignoreRepeatedPresses() {
+  const ignore = (/** @type {Event} */ event) => {
+    if (!(event.target instanceof Element && event.target.closest('button:not(.pager *, .folder)'))) return;
+    event.preventDefault();
+    event.stopPropagation();
+  };
+  addEventListener('click', event => event.detail > 1 && ignore(event), true);
+  addEventListener('keydown', event => event.repeat && event.key === 'Enter' && ignore(event), true);
+}
+
+/**
  * A `blocked` button stays focusable and states the reason when pressed, because tooltips need a mouse.
  * @param {string} label @param {() => unknown} press @param {ButtonOptions} options
  */
@@ -43,7 +57,7 @@ export function button(label, press, { blocked, style, subject } = {}) {
     'aria-label': subject && `${label} ${subject}`,
     onclick: async ({ target }) => {
       if (blocked) return toast(blocked, 'warn');
-      if (!target || running.has(target)) return; // a double click
+      if (!target || running.has(target)) return;
       running.add(target);
       try {
         await press();

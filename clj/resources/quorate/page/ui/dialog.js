@@ -4,19 +4,26 @@ import { failure } from '../core/api.js';
 import { h, patch } from '../core/dom.js';
 import { form, notice, row } from './widgets.js';
 
+const dismissals = new EventTarget();
+
+/** Cancels the open dialogs, except those that are `lasting` or whose request is under way. */
+export const dismissDialogs = () => dismissals.dispatchEvent(new Event('dismiss'));
+
 /**
  * Resolves to whether the user accepted. If `submit` throws, the dialog shows why and stays open.
  * @param {string} title @param {Content} content
- * @param {{ accept?: string, style?: string, submit?: () => Promise<void> }} options
+ * @param {{ accept?: string, style?: string, submit?: () => Promise<void>, lasting?: boolean }} options
  * @returns {Promise<boolean>}
  */
-export function dialog(title, content, { accept, style = 'primary', submit } = {}) {
+export function dialog(title, content, { accept, style = 'primary', submit, lasting } = {}) {
   const errors = h('div', { role: 'alert' });
   // Cancel comes first and so has the focus: a stray Enter destroys nothing.
   const cancel = h('button', { type: 'button', onclick: () => { element.close(); } }, accept ? 'Cancel' : 'Close');
   const element = h('dialog', { 'aria-label': title }, form(finish, {},
     h('h2', {}, title), content, errors, row(cancel, accept && h('button', { class: style }, accept))));
   element.oncancel = () => !cancel.disabled;
+  const dismiss = () => cancel.click();
+  if (!lasting) dismissals.addEventListener('dismiss', dismiss);
 
   async function finish() {
     if (cancel.disabled) return;
@@ -34,6 +41,7 @@ export function dialog(title, content, { accept, style = 'primary', submit } = {
   document.body.append(element);
   element.showModal();
   return new Promise(resolve => element.addEventListener('close', () => {
+    dismissals.removeEventListener('dismiss', dismiss);
     element.remove();
     resolve(element.returnValue === 'accepted');
   }));

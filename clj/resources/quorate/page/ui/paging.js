@@ -28,7 +28,10 @@ export async function loadPage(trail, load, itemsOf) {
   return { items, next, trail };
 }
 
-/** @param {{ trail: string[], next?: string }} page @param {(trail: string[]) => void} go */
+/** Whether the page is empty although the listing may not be. @param {Paged<unknown>} page */
+export const isGap = ({ items, trail, next }) => !items.length && (!!next || trail.length > 0);
+
+/** @param {Paged<unknown>} page @param {(trail: string[]) => void} go */
 export function pager({ trail, next }, go) {
   return (next || trail.length > 0) && h('div', { class: 'row pager', 'data-id': 'pager' },
     button('Previous', () => go(trail.slice(0, -1)), { blocked: !trail.length && 'This is the first page.' }),
@@ -47,7 +50,7 @@ export function paged(signal, load, items, render) {
   /** @type {string[]} */
   let trail = [];
   const { node, refresh, redraw } = live(signal, attempt => loadPage(trail, paging => load(paging, attempt), items),
-    page => [page.next && !page.items.length ? empty('Nothing on this page.') : render(page.items), pager(page, go)]);
+    page => [isGap(page) ? empty('Nothing on this page.') : render(page.items), pager(page, go)]);
 
   /** @param {string[]} to */
   function go(to) {

@@ -3,9 +3,9 @@
 import { token } from '../core/api.js';
 import { byId, h, patch } from '../core/dom.js';
 import { time } from '../core/format.js';
-import { health } from '../core/health.js';
+import { health, isRemoved } from '../core/health.js';
 import { href } from '../core/route.js';
-import { state, switchToken } from '../core/state.js';
+import { state } from '../core/state.js';
 import { button } from './actions.js';
 import { badge, muted, notice } from './widgets.js';
 
@@ -14,7 +14,7 @@ function condition() {
   const { cluster, error, updated } = state;
   if (!error) return cluster && health(cluster);
   if (error.status === 401) return undefined;
-  if (error.status === 403) return { tone: 'bad', label: 'Access denied', detail: error.message };
+  if (error.status === 403) return { tone: 'bad', label: 'Access denied', detail: `${error.message} Then reload.` };
   const label = error.status ? 'Server unavailable' : 'Server unreachable';
   const age = updated ? ` Last update: ${time(updated)}.` : '';
   return { tone: 'bad', label, detail: `${error.message} Retrying.${age}` };
@@ -26,8 +26,8 @@ function alternatives() {
     others.map(({ name, url }) => [' ', h('a', { href: `${url}/${location.hash}` }, name)])];
 }
 
-/** @param {Destination[]} destinations @param {string} current */
-export function drawShell(destinations, current) {
+/** @param {Destination[]} destinations @param {string} current @param {() => unknown} signOut */
+export function drawShell(destinations, current, signOut) {
   const { cluster, me, error } = state;
   const now = condition();
   patch(byId('navigation'), destinations.map(({ id, title }) => {
@@ -39,9 +39,10 @@ export function drawShell(destinations, current) {
   patch(byId('session'), now && h('a', { href: href('overview'), title: now.detail },
     badge(now.tone === 'good' ? 'Cluster healthy' : now.label, now.tone)),
     me && muted(me.name ?? 'anonymous'),
-    me && token() && button('Sign out', () => switchToken('')));
+    me && token() && button('Sign out', signOut));
+  const useless = !!error || (cluster && isRemoved(cluster));
   patch(byId('banner'), now?.tone === 'bad'
-    && notice([h('strong', {}, `${now.label}. `), now.detail, error && alternatives()], 'bad'));
+    && notice([h('strong', {}, `${now.label}. `), now.detail, useless && alternatives()], 'bad'));
   patch(byId('release'), cluster && `Quorate ${cluster.version} on server ${cluster.name}`);
   document.body.classList.toggle('offline', !!error);
   const title = [destinations.find(({ id }) => id === current)?.title, cluster?.name, 'Quorate'].filter(Boolean);

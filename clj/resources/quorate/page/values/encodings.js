@@ -9,14 +9,21 @@ export function fromBytes(bytes) {
   }
 }
 
+/** @param {string} text */
+function isBase64(text) {
+  try {
+    atob(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 /** @param {Payload} payload */
 export function toBytes({ value, edn, base64 }) {
   if (base64 === undefined) return new TextEncoder().encode(value ?? edn);
-  try {
-    return Uint8Array.from(atob(base64), character => character.charCodeAt(0));
-  } catch {
-    throw new Error('The value is not valid base64; correct it or choose another format.');
-  }
+  if (!isBase64(base64)) throw new Error('The value is not valid base64; correct it or choose another format.');
+  return Uint8Array.from(atob(base64), character => character.charCodeAt(0));
 }
 
 /** @param {Uint8Array} bytes */
@@ -29,6 +36,22 @@ export const encodings = {
   base64: { label: 'Binary, as base64', payload: base64 => ({ base64: toBase64(toBytes({ base64 })) }) },
   edn: { label: 'EDN', payload: edn => ({ edn }) },
 };
+
+/**
+ * The text that stands for the same bytes in the encoding `to`; undefined if there is none. EDN is stored as a value
+ * of another type, so it converts to nothing else.
+ * @param {string} text @param {string} from @param {string} to
+ */
+export function convert(text, from, to) {
+  if (from === to || !text) return text;
+  if (from === 'edn' || to === 'edn' || (from === 'base64' && !isBase64(text))) return undefined;
+  const bytes = toBytes(encodings[from].payload(text));
+  if (to === 'base64') return toBase64(bytes);
+  const { value } = fromBytes(bytes);
+  const shown = value?.replaceAll('\r\n', '\n');
+  if (shown === undefined || shown.includes('\r') || shown.includes('\0')) return undefined;
+  return encodings[to].payload(shown).value === value ? shown : undefined;
+}
 
 /** Chooses an encoding that survives a text area, which turns every line ending into LF. @param {Payload} payload */
 export function editable(payload) {
