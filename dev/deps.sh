@@ -10,6 +10,7 @@ cd "$(dirname "$0")/.."
 
 purpose=${1:-build}
 maven_repo=/usr/share/maven-repo
+lock_waits_max=120 # of five seconds each
 
 fail() { printf '%s\n' "$*" >&2; exit 1; }
 
@@ -49,14 +50,19 @@ install() {
         as_root=(sudo)
     fi
     echo "Installing $*"
-    local log
+    local log waits=0
     log=$(mktemp)
-    if ! { "${as_root[@]}" apt-get update && "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-            apt-get install -y --no-install-recommends "$@"; } >"$log" 2>&1 </dev/null; then
-        cat "$log" >&2
-        rm -f "$log"
-        fail "apt-get failed to install: $*"
-    fi
+    # A new machine often runs its own apt-get. DPkg::Lock::Timeout would not wait for the lock of the package lists.
+    local apt=("${as_root[@]}" env LC_ALL=C DEBIAN_FRONTEND=noninteractive apt-get)
+    until { "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@"; } >"$log" 2>&1 </dev/null; do
+        if ! grep -q 'Could not get lock' "$log" || [ $waits -eq $lock_waits_max ]; then
+            cat "$log" >&2
+            rm -f "$log"
+            fail "apt-get failed to install: $*"
+        fi
+        [ $((waits++)) -gt 0 ] || echo "Waiting for another apt-get to finish, for up to ten minutes."
+        sleep 5
+    done
     rm -f "$log"
 }
 
