@@ -233,7 +233,7 @@
     (catch IOException e
       (refused 1 (str "Reading or writing failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))
     (catch clojure.lang.ExceptionInfo e
-      (refused (or (answers/status-of e) (throw e)) (ex-message e)))))
+      (refused (or (answers/status-of e) (when (:error (ex-data e)) 1) (throw e)) (ex-message e)))))
 
 (defn -main
   "Runs a command line and ends the process with its exit status."

@@ -13,8 +13,9 @@
             [quorate.load.plot :as plot]
             [quorate.load.report :as report]
             [quorate.load.tally :as tally]
-            [quorate.load.workers :as workers])
-  (:import (java.io FileDescriptor FileInputStream IOException)
+            [quorate.load.workers :as workers]
+            [quorate.tools.output-files :as output-files])
+  (:import (java.io FileDescriptor FileInputStream IOException Writer)
            (java.util.concurrent.atomic AtomicBoolean AtomicInteger)))
 
 (set! *warn-on-reflection* true)
@@ -133,7 +134,8 @@
   "Writes the plot. Returns true, or reports the error and returns false."
   [{file :plot, screen :screen, :as options} tally summary]
   (try
-    (spit file (plot/svg "quorate-load" (subtitle options summary) (tally/series tally)))
+    (output-files/replace! file nil #(.write ^Writer % (plot/svg "quorate-load" (subtitle options summary)
+                                                                 (tally/series tally))))
     true
     (catch IOException thrown
       (report/say! screen (str "The plot could not be written: " (ex-message thrown) "."))
@@ -183,8 +185,9 @@
   (when file
     (if-let [why (files/unusable file)]
       (str "--plot " why ".")
-      (try (spit file "")
-           nil
+      (try (if (output-files/replaceable? file)
+             (output-files/check-writable file)
+             (str "--plot " file " must be a regular file in an existing directory."))
            (catch IOException thrown
              (str "--plot " file " cannot be written: " (ex-message thrown) "."))))))
 

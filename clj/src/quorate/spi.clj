@@ -27,6 +27,7 @@
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.node :as node]
             [quorate.impl.node.backups :as backups]
+            [quorate.impl.node.describing :as describing]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.reports :as reports]
             [quorate.impl.queues.consuming.leases :as leases]
@@ -82,6 +83,11 @@
   (-> (with-text-names node)
       node/status
       (dissoc :last-error)))
+
+(defn events
+  "`quorate.raft/explain` with keys in hex, for `quorate.spi.inspection/mask-keys`."
+  [node]
+  (describing/coded-events (runtime node)))
 
 (defn barrier!
   "A future that completes once `node` has applied everything committed before the call."
@@ -353,8 +359,8 @@
 ;; --- locks under a TTL
 
 (defn enqueue-lock!
-  "Joins a lock's wait queue with `:ttl-ms`, `:permits` and `:note`. Returns a future of a lease, `{:name :id :token}`,
-  that any server accepts. Passing a random UUID as `:id` makes the call idempotent."
+  "Joins a lock's wait queue with `:ttl-ms`, `:permits`, `:note`, and the `:holder` that listings show. Returns a future
+  of a lease, `{:name :id :token}`, that any server accepts. Passing a random UUID as `:id` makes the call idempotent."
   ^CompletableFuture [node lock-name opts timeout-ms]
   (leased/enqueue! (runtime node) lock-name opts timeout-ms))
 

@@ -23,8 +23,8 @@
 
 (def ^:private formats-and-entry-points
   "All of `ring` that the layers above it may use."
-  '#{ring.json ring.store.keyspaces ring.formats.times ring.formats.values ring.config.split-keys ring.config.flags
-     ring.main})
+  '#{ring.json ring.store.keyspaces ring.formats.times ring.formats.values ring.formats.export-marks
+     ring.config.split-keys ring.config.flags ring.main})
 
 (def ^:private levels (zipmap (concat library server) (range)))
 

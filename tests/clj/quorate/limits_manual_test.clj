@@ -37,6 +37,7 @@
     "Undelivered"            [quorate.impl.kv.watches/events-max quorate.impl.kv.watches/event-bytes-max]
     "Open atoms"             [quorate.impl.data.handle/sources-max]
     "JSON jobs"              [quorate.ring.json/depth-max]
+    "Number in EDN"          [quorate.ring.formats.expansion/number-chars-max]
     "Backlog of"             [quorate.impl.fluree.monitor/events-max]
     "Changes before"         [quorate.impl.data.observer/waiting-max]
     "Access tokens"          [quorate.ring.api.tokens/tokens-max]

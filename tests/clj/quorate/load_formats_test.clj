@@ -5,6 +5,7 @@
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
             [quorate.common.input :as input]
+            [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
             [quorate.tools.entries :as entries]
             [quorate.tools.formats :as formats]
@@ -37,7 +38,7 @@
 (defspec entries-are-read-as-they-were-written {:num-tests 300, :seed 1}
   (prop/for-all [rows      (gen/vector (gen/tuple (gen/fmap #(str "k" % "k") (texts pieces)) (texts pieces)) 1 6)
                  delimiter (gen/elements [nil nil "," ";" "\t" "|"])
-                 line-end  (gen/elements ["\n" "\r\n" "\n\n"])
+                 line-end  (gen/elements ["\n" "\r\n" "\n\n" "\r"])
                  [mark charset] (gen/elements [["" "UTF-8"] ["\ufeff" "UTF-8"] ["\ufeff" "UTF-16LE"] ["" "UTF-16"]])]
     (let [entries (map #(zipmap ["key" "value"] %) rows)
           lines   (if delimiter (map #(csv-row delimiter %) (cons ["key" "value"] rows)) (map json/write entries))]
@@ -78,6 +79,17 @@
   (with-redefs [entries/record-bytes-max 100]
     (doseq [start ["key,value\na," "{\"key\":"]]
       (is (re-find #"long" (first (parsed (str start (.repeat "x" 100000)))))))))
+
+(deftest skipped-lines-may-end-in-any-way
+  (doseq [end ["\n" "\r\n" "\r"]]
+    (is (= [{"key" "a", "value" "1"}] (parsed (str/join end ["title" "" "key,value" "a,1"]) :skip 2)) (pr-str end))))
+
+(deftest an-expiry-may-have-any-usual-offset
+  (doseq [text ["2030-01-31T09:00:00+0000" "2030-01-31 10:00:00+01" "2030-01-31 07:30:00 -0130"
+                "2030-01-31T10:00 01:00"]]
+    (is (= "2030-01-31T09:00:00Z" (str (:expires-at (times/expiry {"expires_at" text})))) text))
+  (doseq [text ["2030-02-30T09:00:00Z" "2030-01-31T09:00:00" "0001-01-01T00:00:00Z"]]
+    (is (re-find #"RFC 3339" (first (parsed (str "key,value,expires_at\na,1," text)))) text)))
 
 (deftest columns-can-be-chosen
   (is (= [{"key" "a", "value" "Ada"}]

@@ -69,7 +69,7 @@
 (defn- exported-lines [port]
   (let [file (io/file (new-folder) "keys.jsonl")]
     (cli! port "export" "--keys" "edn" "--output" (str "Z:" file))
-    (count (str/split-lines (slurp file)))))
+    (count (remove #(str/includes? % "quorate_export") (str/split-lines (slurp file))))))
 
 (defn- server [storage]
   (let [[http raft clients] (free-ports 3)

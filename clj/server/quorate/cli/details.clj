@@ -4,13 +4,14 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private importing
-  "Writes in order, in batches, and overwrites existing keys. A file is read twice, so a malformed record means that
-  nothing is written. Standard input is written as it arrives; a partial batch waits at most 200 ms for more. Only the
-  server checks EDN and access rights. After a failure, the message says how many keys were imported. Ephemeral
-  keys, and keys whose expires_at has passed, are skipped and counted.
+  "Writes in order, in batches, and overwrites existing keys. A file, an export or a dump is checked first, so nothing
+  is written if it is malformed, or if an export lacks its end marker. Other standard input is written as it arrives; a
+  partial batch waits at most 200 ms for more. Input without keys is an error. Only the server checks EDN and access
+  rights. After a failure, the message says how many keys were imported. Ephemeral keys, and keys whose expires_at has
+  passed, are skipped and counted.
 
     --strict             check all input first; write nothing and exit with 1 if a key would be skipped, a dump is
-                         incomplete, there are no keys, or the last line has no line end
+                         incomplete, or the last line has no line end
     --dry-run            print the parsed entries instead
     --format FORMAT      by default it is detected. Text is UTF-8, or UTF-16 with a byte-order mark
     --keys text|edn      the keyspace of entries that name none; by default raw
@@ -65,7 +66,8 @@
    "With --cursor-file, it resumes where the last watch or keys with that file ended, or starts now if there is no file.
   If it is killed, the next run may repeat the last batch."
    "export"
-   "Covers both keyspaces, unless --keys selects one.
+   "Covers both keyspaces, unless --keys selects one. The first and the last line have only the field quorate_export, by
+  which import tells a whole export from a part.
 
     --at WHEN      a revision; or an RFC 3339 time, or one such as \"1h 30m ago\" (in seconds, minutes, hours and days)
                    by the server's clock. A time is refused if it is ambiguous because a leader's clock went back

@@ -7,14 +7,14 @@
             [quorate.cli.backup-input :as backup-input]
             [quorate.cli.progress :as progress]
             [quorate.cli.tables :as tables]
+            [quorate.common.controls :as controls]
             [quorate.common.text :as text]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.ring.config.split-keys :as split-keys]
             [quorate.spi :as spi]
             [quorate.spi.directories :as directories]
-            [quorate.tools.answers :refer [refusing say stop]]
-            [quorate.tools.terminal :as terminal])
+            [quorate.tools.answers :refer [refusing say stop]])
   (:import (java.io File)
            (java.time Instant)))
 
@@ -53,7 +53,7 @@
 
 (defn log [{:keys [options]} [directory]]
   (refusing (directories/log-text! directory (index "--from" (options "--from") 0)
-                                   (index "--to" (options "--to") Long/MAX_VALUE) (comp print terminal/safe-lines))))
+                                   (index "--to" (options "--to") Long/MAX_VALUE) (comp print controls/safe-lines))))
 
 (def ^:private bootstrap-advice
   (str "Start a server on this directory to bootstrap a new cluster. "

@@ -6,16 +6,15 @@
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests]
             [quorate.cli.tables :as tables]
+            [quorate.ring.formats.export-marks :as marks]
             [quorate.spi.backup-files :as backup-files]
             [quorate.tools.answers :as answers :refer [say stop]]
             [quorate.tools.entries :as entries]
             [quorate.tools.http :as http]
             [quorate.tools.keys :as keys]
+            [quorate.tools.output-files :as output-files]
             [quorate.tools.terminal :as terminal])
-  (:import (java.io FileOutputStream Writer)
-           (java.nio.charset StandardCharsets)
-           (java.nio.file Files)
-           (java.nio.file.attribute FileAttribute)
+  (:import (java.io Writer)
            (java.util Base64)))
 
 (set! *warn-on-reflection* true)
@@ -39,24 +38,16 @@
                 (requests/json-body answer))
              :kf #(% "next"), :vf #(% "keys")))
 
-(def ^:private line-end "}\n")
-(def ^:private ^:const atomic-bytes "Linux writes this much to a pipe completely or not at all." 4096)
-
-(defn- with-lines
-  "Returns `(f write-line!)`. The end of each line is held back until the next one, or until `f` has returned. So an
-  export that fails or is killed stops inside a JSON object, and nobody can take it for complete."
+(defn- with-marks
+  "Returns `(f write-line!)`. The end marker follows only once `f` has returned, so nobody can take an export that
+  failed or was killed for complete. One that fails before its first key prints nothing."
   [^Writer out f]
-  (let [held      (volatile! "")
-        unflushed (volatile! 0)
-        result    (f (fn [^String line]
-                       (let [piece (str @held (subs line 0 (- (count line) (count line-end))))
-                             size  (alength (.getBytes piece StandardCharsets/UTF_8))]
-                         (when (< atomic-bytes (long (vreset! unflushed (+ (long @unflushed) size))))
-                           (.flush out)
-                           (vreset! unflushed size))
-                         (.write out piece)
-                         (vreset! held line-end))))]
-    (.write out (str @held))
+  (let [begun  (delay (.write out (str marks/header "\n")))
+        write! (fn [^String line]
+                 @begun
+                 (.write out line))
+        result (f write!)]
+    (write! (str marks/end "\n"))
     (answers/flush!)
     result))
 
@@ -74,31 +65,16 @@
             (pages keyspace prefix)))
     @counts))
 
-(defn- replace-file!
-  "Returns `(f writer)`. The file appears only once it is complete, and only its owner can read it."
-  [path f]
-  (let [file (.getCanonicalFile (io/file path))]
-    (when (or (not (some-> file .getParentFile .isDirectory)) (and (.exists file) (not (.isFile file))))
-      (stop 1 "--output must be a regular file in an existing directory, not " (pr-str path) "."))
-    (let [part (Files/createTempFile (.getParent (.toPath file)) (.getName file) ".part" (make-array FileAttribute 0))]
-      (try
-        (let [result (with-open [stream (FileOutputStream. (doto (.toFile part) .deleteOnExit))
-                                 out    (io/writer stream)]
-                       (let [result (f out)]
-                         (.flush out)
-                         (.force (.getChannel stream) true)
-                         result))]
-          ;; Windows cannot rename it while it is open.
-          (backup-files/move-into-place! (.toFile part) file)
-          result)
-        (finally
-          (Files/deleteIfExists part))))))
+(defn- replace-file! [path f]
+  (when-not (output-files/replaceable? path)
+    (stop 1 "--output must be a regular file in an existing directory, not " (pr-str path) "."))
+  (output-files/replace! path {:private? true} f))
 
 (defn- export! [{{file "--output"} :options, :as context} prefix reading]
   (let [label  (when (or file (not (terminal/terminal? 1))) "Exporting")
         copy!  (fn [write-line! report!]
                  (reading (progress/wanted report!) #(write-entries! context % prefix write-line! report!)))
-        write! (fn [out] (with-lines out #(progress/showing label (partial copy! %))))
+        write! (fn [out] (with-marks out #(progress/showing label (partial copy! %))))
         counts (if file
                  (replace-file! file write!)
                  (answers/explaining (constantly "The export is incomplete.") #(write! *out*)))]

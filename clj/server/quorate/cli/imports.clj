@@ -60,20 +60,24 @@
 
 (defn- each-record!
   "Calls `f` with each record of the input, and returns the findings if it is a dump. An invalid record ends the
-  command."
+  command, and so does input without keys, which is what a failed program leaves in a pipe."
   [context label f {:keys [next-record dump stream progress]}]
-  (progress/showing label (fn [report!]
-                            (if dump
-                              (dumps/read! dump stream (dump-options context)
-                                           #(do (report! (progress (:number %)))
-                                                (f (assoc % :unit "entry"))))
-                              (loop [n 1]
-                                (when-let [{:keys [number problem] :as record} (next-record)]
-                                  (when problem
-                                    (stop 1 "Line " number " " problem "."))
-                                  (report! (progress n))
-                                  (f record)
-                                  (recur (inc n))))))))
+  (let [no-keys #(stop 1 "The input has no keys; check the command that wrote it.")]
+    (progress/showing label (fn [report!]
+                              (if dump
+                                (let [findings (dumps/read! dump stream (dump-options context)
+                                                            #(do (report! (progress (:number %)))
+                                                                 (f (assoc % :unit "entry"))))]
+                                  (if (zero? (long (:read findings))) (no-keys) findings))
+                                (loop [n 1]
+                                  (if-let [{:keys [number problem] :as record} (next-record)]
+                                    (do (when problem
+                                          (stop 1 "Line " number " " problem "."))
+                                        (report! (progress n))
+                                        (f record)
+                                        (recur (inc n)))
+                                    (when (= 1 n)
+                                      (no-keys)))))))))
 
 (defn- with-copy
   "Calls `f` with the path of a private, temporary copy of the rest of `stream`."
@@ -101,9 +105,6 @@
     (cond (seq problems)
           (stop 1 (str/join "\n" problems) "\nTo import the other keys, omit --strict.")
 
-          (empty? @counts)
-          (stop 1 "The input has no keys; check the command that wrote it.")
-
           (not (or findings (ends-with-line-end? file)))
           (stop 1 "The last line has no line end, so the input may be truncated. If it is complete, add one."))))
 
@@ -111,8 +112,8 @@
   "Returns `(f read!)`. `(read! label each)` calls `each` with the records of `file`, or of standard input, and returns
   the findings if it is a dump.
 
-  A dump is validated first, and so is a regular file if `check?`. Only its end shows whether a dump is whole and has
-  values, so one from a pipe is saved for that. With --strict, so is any input."
+  A dump or an export is validated first, and so is any regular file if `check?`. Only their end shows whether these
+  are whole, so one from a pipe is saved for that. With --strict, so is any input."
   [context file {:keys [check? on-pause] :as how} f]
   (let [options  (format-options context)
         strict?  (get (:options context) "--strict")
@@ -129,9 +130,9 @@
         (fn [{:keys [dump stream] :as opened}]
           (when (and (not= "etcd" dump) (some (:options context) ["--lease-ttl" "--empty-values"]))
             (stop 2 "--lease-ttl and --empty-values apply only to a dump from etcd."))
-          (cond (and regular? (or dump check? strict?)) (checked file options)
-                dump                                    (with-copy stream #(checked % {:format dump}))
-                :else                                   (f #(each-record! context %1 %2 opened))))))))
+          (cond (and regular? (or stream check? strict?)) (checked file options)
+                stream (with-copy stream #(checked % (assoc options :format (or dump "jsonl"), :skip 0)))
+                :else  (f #(each-record! context %1 %2 opened))))))))
 
 (defn- post [context records]
   (let [body (ByteArrayOutputStream.)]

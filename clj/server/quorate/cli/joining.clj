@@ -34,6 +34,20 @@
   [flags options]
   (map #(get (select-keys options ["--tls-cert" "--tls-key" "--tls-ca"]) %1 %2) (cons nil flags) flags))
 
+(defn- with-client-port
+  "`flags` of the server `model`, adapted to a new one at `host` and `port`. Members that share a host are assumed to
+  keep the same distance between their HTTP and client ports."
+  [flags model members host port]
+  (let [shared? (some #(= (address/node-name host 0) (address/node-name (:host %) 0)) members)]
+    (map (fn [flag value]
+           (case flag
+             "--client-port"   (if (and shared? model)
+                                 (str (+ (long (parse-long value)) (- (long port) (long (:port model)))))
+                                 value)
+             "--client-listen" (if (#{"0.0.0.0" "::"} value) value host)
+             value))
+         (cons nil flags) flags)))
+
 (defn- given-place [url]
   (or (when (re-find #"://|:\d+$" url) (standalone url))
       (stop 2 (pr-str url) " is not the address of a new server; write it like d.example:3000.")))
@@ -41,7 +55,7 @@
 (defn add-member [{:keys [options credentials] :as context} [server url]]
   (when-not (re-matches #"(?!--)[A-Za-z0-9._:\[\]-]{1,200}" server)
     (stop 2 "A server's name has 1 to 200 characters: letters A to Z, digits and . _ - : [ ]."))
-  (let [{:keys [members replicas split-at join-flags operations-only?]} (requests/data context "/_cluster")
+  (let [{:keys [members replicas split-at join-flags operations-only?], own :name} (requests/data context "/_cluster")
         members (keep #(some-> (standalone (:url %)) (assoc :name (:name %))) members)
         others  (remove #(= server (:name %)) members)]
     (cond (or operations-only? (empty? members))
@@ -52,7 +66,9 @@
 
           (empty? others) (stop 1 server " is the only server to join; choose another name."))
     (let [{:keys [host port]} (if url (given-place url) (default-place server members))
-          flags   (with-files (or join-flags (guessed-flags server (first members))) options)
+          flags   (-> (or join-flags (guessed-flags server (first members)))
+                      (with-files options)
+                      (with-client-port (first (filter #(= own (:name %)) members)) members host port))
           command (terminal/shell-command
                    (concat ["quorate" "serve" "--name" server "--join" "true"
                             "--cluster" (str/join "," (map #(str (:name %) "=" (:url %)) others))]

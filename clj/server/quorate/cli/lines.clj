@@ -1,16 +1,16 @@
 (ns quorate.cli.lines
   "What `quorate export` and `quorate import` share: the line of an entry, and the count of those left out."
   (:require [quorate.cli.tables :as tables]
+            [quorate.common.controls :as controls]
             [quorate.ring.formats.times :as times]
-            [quorate.ring.json :as json]
-            [quorate.tools.terminal :as terminal]))
+            [quorate.ring.json :as json]))
 
 (set! *warn-on-reflection* true)
 
 (defn line
   "`entry` as a line of JSON Lines, with its line end."
   ^String [entry]
-  (str (terminal/safe-line (json/write entry)) "\n"))
+  (str (controls/safe-line (json/write entry)) "\n"))
 
 (defn omitted-as
   "The count to which `entry` adds if it is left out, `:skipped` or `:expired`; otherwise nil."

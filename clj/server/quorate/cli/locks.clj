@@ -1,6 +1,7 @@
 (ns quorate.cli.locks
   "`quorate lock`, which runs a command under a lock, `quorate locks` and `quorate unlock`."
-  (:require [clojure.string :as str]
+  (:require [clojure.java.process :as process]
+            [clojure.string :as str]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.child :as child]
             [quorate.cli.failover :as failover]
@@ -26,6 +27,8 @@
 (def ^:private ^:const sigint 2)
 (def ^:private ^:const survey-polls "How often the command's descendants are looked up." 10)
 (def ^:private ^:const orphans-ms "How long the descendants of an interrupted command get to exit." 3000)
+
+(def ^:private ^:const note-chars-max "So many fit into the 512 bytes of a note." 160)
 
 (def ^:private not-acquired 124)
 (def ^:private lost 125)
@@ -115,10 +118,18 @@
   (let [{:keys [server]} (failover/choose context servers)]
     (vec (sort-by #(not= server %) servers))))
 
+(defn- own-note
+  "Tells an operator which process to stop. The command's arguments may be secret."
+  [[^String program]]
+  (let [host (try (str " on " (str/trim (slurp (process/stdout (process/start "uname" "-n")))))
+                  (catch IOException _ nil))
+        text (str "quorate lock, pid " (.pid (java.lang.ProcessHandle/current)) host ": " (.getName (File. program)))]
+    (subs text 0 (min note-chars-max (count text)))))
+
 (defn- hold [{:keys [credentials options] :as context} lock-name command signals]
   (let [wait  (arguments/whole context "--wait" 0 nil)
         lease (lease/open (healthy-first context) lock-name (arguments/whole context "--ttl" 3 15)
-                          {"keys" (:keyspace context), "note" (options "--note")
+                          {"keys" (:keyspace context), "note" (or (options "--note") (own-note command))
                            "permits" (str (arguments/whole context "--permits" 1 1))}
                           @credentials)]
     (try
@@ -134,15 +145,17 @@
   (let [signals (ArrayBlockingQueue. 16)]
     (stop (child/with-signals #(.offer signals %) #(hold context lock-name command signals)))))
 
+(def ^:private who (some-fn :holder :server))
+
 (defn- contenders [{:keys [holders waiters]}]
   (for [[role entries] [["holder" holders] ["waiter" waiters]]
-        {:keys [token server note note-edn]} entries]
-    (str role " " token " " (tables/stored (str server) nil)
+        {:keys [token note note-edn] :as entry} entries]
+    (str role " " token " " (tables/stored (str (who entry)) nil)
          (when-let [text (or note note-edn)] (str " " (tables/stored text nil))))))
 
 (defn- summaries [keyspace locks]
   (let [of-holders (fn [f] #(some->> (seq (keep f (:holders %))) (str/join ",")))]
-    (concat (tables/columns ["LOCK" #(tables/key-text keyspace (:name %) nil), "HOLDER" (of-holders :server)
+    (concat (tables/columns ["LOCK" #(tables/key-text keyspace (:name %) nil), "HOLDER" (of-holders who)
                              "TOKEN" (of-holders :token), "SINCE" (of-holders :since), "WAITING" :waiting
                              "NOTE" (comp tables/excerpt (of-holders (some-fn :note :note-edn)))]
                             locks)

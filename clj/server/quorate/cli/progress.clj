@@ -1,6 +1,7 @@
 (ns quorate.cli.progress
   "A progress line on standard error, if that is a terminal."
   (:require [quorate.cli.tables :as tables]
+            [quorate.common.controls :as controls]
             [quorate.common.text :refer [fmt]]
             [quorate.tools.terminal :as terminal]))
 
@@ -21,7 +22,7 @@
   (let [done  (long (or done 0))
         total (long (or total 0))
         size  (if entries? #(fmt "%,d entries" %) tables/size)
-        text  (terminal/safe-line
+        text  (controls/safe-line
                (str label (when (< 1 (long (or parts 1))) (str " " part "/" parts)) (when phase (str " (" phase ")"))
                     (cond (pos? total) (str "  " (bar (min 1.0 (/ (double done) total))) " of " (size total))
                           (pos? done)  (str "  " (size done)))

@@ -1,9 +1,10 @@
 (ns quorate.cli.tables
   "Formats server responses for a terminal."
   (:require [clojure.string :as str]
+            [quorate.common.controls :refer [safe-line]]
             [quorate.common.text :as text]
             [quorate.ring.json :as json]
-            [quorate.tools.terminal :refer [safe-line shell-command]])
+            [quorate.tools.terminal :refer [shell-command]])
   (:import (java.time Duration Instant)
            (java.time.temporal ChronoUnit)))
 

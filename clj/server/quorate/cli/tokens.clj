@@ -3,11 +3,11 @@
   (:require [clojure.string :as str]
             [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]
+            [quorate.common.controls :refer [safe-line]]
             [quorate.ring.json :as json]
             [quorate.spi.grants :as grants]
             [quorate.tools.answers :refer [say warn]]
-            [quorate.tools.http :as http]
-            [quorate.tools.terminal :refer [safe-line]]))
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

@@ -40,7 +40,7 @@
 (defn unexpanded
   "The problem with a new path that still contains shell syntax; nil if there is none."
   [^String path]
-  (when (and (re-find #"^[~$\"'\u2018-\u201F]" path) (not (.exists (File. path))))
+  (when (and (re-find #"^[~$\"'\u2018-\u201F]|\$[{(]|/\$[A-Za-z_]" path) (not (.exists (File. path))))
     (str "is " path ", but quotes, variables and ~user are not expanded here; write the plain path")))
 
 (def ^:private text-bytes-max (* 4 1024 1024))

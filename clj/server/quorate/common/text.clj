@@ -33,10 +33,7 @@
 (defn- stream ^PrintStream [descriptor]
   (PrintStream. (FileOutputStream. ^FileDescriptor descriptor) true StandardCharsets/UTF_8))
 
-(def ^:private stdout-buffer-bytes
-  "Up to this much is written in one piece, which `quorate export` relies on. An OutputStreamWriter's own buffer can be
-  as small as 512 bytes."
-  8192)
+(def ^:private stdout-buffer-bytes "An OutputStreamWriter's own buffer can be as small as 512 bytes." 8192)
 
 (defn write-utf-8!
   "Makes this process write stdout and stderr in UTF-8. Call it when a program starts."

@@ -1,6 +1,7 @@
 (ns quorate.load.report
   "The output for users: a progress line during the run, and the summary at its end."
   (:require [clojure.string :as str]
+            [quorate.common.controls :as controls]
             [quorate.common.text :refer [fmt]]
             [quorate.ring.json :as json]
             [quorate.tools.terminal :as terminal]))
@@ -30,7 +31,7 @@
   [{:keys [drawn say]} message]
   (locking drawn
     (clear! drawn)
-    (say (terminal/safe-line message))))
+    (say (controls/safe-line message))))
 
 (defn draw!
   "Prints a progress line; on a terminal it replaces the last one."
@@ -78,7 +79,7 @@
     "Errors: none.\n"
     (str (fmt "Errors: %,d (%s).\n" (reduce + (vals errors)) (kinds errors))
          (str/join (for [kind (take named-reasons (keys errors))]
-                     (str "  " kind ", for example " (terminal/safe-line (get reasons kind)) "\n"))))))
+                     (str "  " kind ", for example " (controls/safe-line (get reasons kind)) "\n"))))))
 
 (defn text
   "The summary as text for users."

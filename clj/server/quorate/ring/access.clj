@@ -94,6 +94,12 @@
   [request]
   (:right (:route request)))
 
+(defn described
+  "`who`, followed by what this server knows of the client, for the listings of jobs and locks."
+  [who grant request]
+  (let [known (remove nil? [(some->> (:name grant) (str "token ")) (some->> (request/peer request) (str "from "))])]
+    (str who (when (seq known) (str " (" (str/join ", " known) ")")))))
+
 (defn- bearer [headers]
   (second (re-matches #"(?i)bearer +(\S+) *" (get headers "authorization" ""))))
 

@@ -4,6 +4,7 @@
   (:refer-clojure :exclude [read])
   (:require [clojure.string :as str]
             [quorate.common.text :refer [fmt]]
+            [quorate.ring.formats.expansion :as expansion]
             [quorate.ring.http.request :as request])
   (:import (java.io Reader StringWriter)
            (java.nio.charset StandardCharsets)
@@ -84,10 +85,11 @@
 
 (defn- integral
   "JSON has one number type, so 30.0 is the integer 30. Beyond 2^53, the sender has probably rounded it."
-  [n]
-  (if (and (float? n) (< (Math/abs (double n)) 9.007199254740992E15) (== (double n) (Math/rint (double n))))
-    (long n)
-    n))
+  [^JsonParser in]
+  (let [n (.getNumberValue in)]
+    (if (and (float? n) (< (Math/abs (double n)) 9.007199254740992E15) (== (double n) (Math/rint (double n))))
+      (long n)
+      n)))
 
 (defn parser
   "A parser for a document that is too large to [[read]] at once."
@@ -95,7 +97,7 @@
   (.createParser ^JsonFactory @parsers (ObjectReadContext/empty) from))
 
 (defn value
-  "The value that begins with the parser's present token. `(number n)` converts each number."
+  "The value that begins with the parser's present token. `(number parser)` reads each number."
   ([in] (value in integral))
   ([^JsonParser in number]
    (condp identical? (.currentToken in)
@@ -112,8 +114,7 @@
      JsonToken/VALUE_TRUE   true
      JsonToken/VALUE_FALSE  false
      JsonToken/VALUE_NULL   nil
-     nil                    (request/refuse 400 "Invalid JSON: the body is empty.")
-     (number (.getNumberValue in)))))
+     (number in))))
 
 (defn cut-short?
   "Whether a parser failed only because its input ended. Jackson has an exception class for just some of these cases."
@@ -128,21 +129,30 @@
        (when-let [at (.getLocation e)]
          (str ", near character " (.getCharOffset at)))))
 
+(defn- read-with [^String text f]
+  (try
+    (with-open [in (.createParser ^JsonFactory @parsers (ObjectReadContext/empty) text)]
+      (when-not (.nextToken in)
+        (request/refuse 400 "Invalid JSON: the body is empty."))
+      (let [found (f in)]
+        (when (.nextToken in)
+          (request/refuse 400 "Unexpected content after " (shown found) "; send one value."))
+        found))
+    (catch JacksonException e
+      (request/refuse 400 "Invalid JSON: " (reason e) "."
+                      (when (cut-short? e) " It may be truncated; check the program that wrote it.")))))
+
 (defn read
   "The value in the JSON `text`; objects are maps with strings as keys. Throws an ex-info for a bad request, with a
   message of one sentence, if it is no JSON, or more than one value."
   ([text] (read text integral))
-  ([^String text number]
-   (try
-     (with-open [in (.createParser ^JsonFactory @parsers (ObjectReadContext/empty) text)]
-       (.nextToken in)
-       (let [found (value in number)]
-         (when (.nextToken in)
-           (request/refuse 400 "Unexpected content after " (shown found) "; send one value."))
-         found))
-     (catch JacksonException e
-       (request/refuse 400 "Invalid JSON: " (reason e) "."
-                       (when (cut-short? e) " It may be truncated; check the program that wrote it."))))))
+  ([text number] (read-with text #(value % number))))
+
+(defn check
+  "Throws like [[read]], but builds no value."
+  [text]
+  (read-with text (fn [^JsonParser in] (.skipChildren in) "the first value"))
+  nil)
 
 (defn only
   "`item` if it is an object without other keys than `known`. Throws like [[read]]."
@@ -157,4 +167,4 @@
 (defn read-object
   "Like [[read]] for an object that has no other keys than `known`."
   [text known]
-  (only known (read text)))
+  (only known (expansion/parsing text #(read text))))

@@ -5,7 +5,8 @@
             [quorate.common.address :as address]
             [quorate.ring.access.sites :as sites]
             [quorate.ring.config.settings :as settings]
-            [quorate.ring.limits :as limits])
+            [quorate.ring.limits :as limits]
+            [quorate.spi.settings :refer [placeholder?]])
   (:import (java.util Collection)))
 
 (set! *warn-on-reflection* true)
@@ -58,7 +59,10 @@
 
           ;; A nil token usually comes from an unset variable, and must not enable anonymous access.
           (and (or (some? value) (= :admin-token k)) (not (valid? value)))
-          (refuse k k " must be " expected ".")))
+          (refuse k k " must be " expected ".")
+
+          (placeholder? value)
+          (refuse k k " looks like a placeholder, but variables are not expanded here; pass the value itself.")))
   (into {} (remove (comp nil? val)) opts))
 
 (defn- checked [rules limit-rules opts]

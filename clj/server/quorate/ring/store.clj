@@ -123,9 +123,9 @@
   (spi/open-backup! (:kv store) backup-ms))
 
 (defn events
-  "See `quorate.raft/explain`."
+  "See `quorate.spi/events`."
   [store]
-  (raft/explain (:kv store)))
+  (spi/events (:kv store)))
 
 (defn status
   "The node's status, with any problem of the HTTPS certificate."

@@ -1,8 +1,8 @@
 (ns quorate.tools.answers
   "Output and exit statuses of the `quorate` command."
   (:require [clojure.string :as str]
-            [quorate.ring.json :as json]
-            [quorate.tools.terminal :as terminal]))
+            [quorate.common.controls :as controls]
+            [quorate.ring.json :as json]))
 
 (set! *warn-on-reflection* true)
 
@@ -42,14 +42,14 @@
 (defn say
   "Prints `data` as JSON with `--json`, and otherwise the `lines`."
   [{:keys [json?]} data & lines]
-  (run! (comp println terminal/safe-lines) (if json? [(json/write data)] lines)))
+  (run! (comp println controls/safe-lines) (if json? [(json/write data)] lines)))
 
 (defn warn
   "Prints a line to standard error."
   [line]
   (flush)
   (binding [*out* *err*]
-    (println (terminal/safe-lines line))
+    (println (controls/safe-lines line))
     (flush)))
 
 (defn with-options

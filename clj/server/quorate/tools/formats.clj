@@ -3,13 +3,15 @@
   that it would misread."
   (:require [clojure.string :as str]
             [quorate.common.chunks :as chunks]
+            [quorate.ring.formats.export-marks :as marks]
             [quorate.ring.json :as json]
             [quorate.tools.csv :as csv]
             [quorate.tools.dumps :as dumps]
             [quorate.tools.entries :as entries]
             [quorate.tools.line-reader :as line-reader]
             [quorate.tools.separator :as separator])
-  (:import (java.io ByteArrayInputStream ByteArrayOutputStream InputStream SequenceInputStream)
+  (:import (clojure.lang ExceptionInfo)
+           (java.io ByteArrayInputStream ByteArrayOutputStream InputStream PushbackInputStream SequenceInputStream)
            (java.nio.charset StandardCharsets)
            (java.util.regex Pattern)))
 
@@ -19,10 +21,18 @@
 (def ^:private ^:const sample-bytes 8192)
 (def ^:private patience-ms "How long the first plain lines wait for a header that would make them a title." 500)
 
-(defn- skip-lines! [^InputStream stream n]
-  (loop [left (long n)]
-    (when (pos? left)
-      (case (.read stream), -1 nil, 10 (recur (dec left)), (recur left)))))
+(defn- skipping
+  "`stream` after its first `n` lines."
+  [stream n]
+  (let [in (PushbackInputStream. stream)]
+    (loop [left (long n), previous 0]
+      (when (or (pos? left) (= 13 previous))
+        (let [c (long (.read in))]
+          (cond (neg? c)                       nil
+                (and (= 13 previous) (= 10 c)) (recur left c)
+                (zero? left)                   (.unread in (int c))
+                :else                          (recur (if (or (= 10 c) (= 13 c)) (dec left) left) c)))))
+    in))
 
 (defn- header-separator
   "The separator with which `line` is a CSV header, or nil."
@@ -125,17 +135,47 @@
                     (recur deadline))
                 [(detect text) (whole (InputStream/nullInputStream))]))))))))
 
+(defn- with-line-feeds
+  "`stream` with LF for CR and CRLF. JSON has no carriage return within a string."
+  [stream]
+  (let [after-cr? (volatile! false)]
+    (chunks/stream #(when-let [^bytes chunk (chunks/read-some stream)]
+                      (let [text (String. chunk StandardCharsets/ISO_8859_1)
+                            own  (if (and @after-cr? (.startsWith text "\n")) (subs text 1) text)]
+                        (vreset! after-cr? (.endsWith text "\r"))
+                        (-> own (.replace "\r\n" "\n") (.replace "\r" "\n")
+                            (.getBytes StandardCharsets/ISO_8859_1)))))))
+
+(def ^:private ^:const mark-bytes-max "A longer line is not decoded twice." 100)
+
+(defn- mark-of [^bytes line]
+  (when (<= (alength line) mark-bytes-max)
+    (marks/mark (String. line StandardCharsets/ISO_8859_1))))
+
+(defn- follow-marks!
+  "Replaces the `state` of `quorate.ring.formats.export-marks` by `(f state)`. Returns nil, or a record's problem."
+  [state number f]
+  (try (swap! state f)
+       nil
+       (catch ExceptionInfo e
+         (reset! state :unknown)
+         {:number  number
+          :problem (str "shows that the input is not whole. " (str/replace (ex-message e) #"\.$" ""))})))
+
 (defn- json-records [stream {:keys [skip keyspace]}]
-  (let [reader  (line-reader/open stream entries/record-bytes-max)
-        counter (atom skip)]
+  (let [reader  (line-reader/open (with-line-feeds stream) entries/record-bytes-max)
+        counter (atom skip)
+        state   (atom (when (pos? (long skip)) :unknown))]
     (fn []
-      (when-let [line (line-reader/next-line reader)]
+      (if-let [line (line-reader/next-line reader)]
         (let [number (swap! counter inc)]
           (cond (= :too-long line)
                 {:number number, :problem (str "is longer than " entries/record-bytes-max " bytes")}
 
                 (separator/blank? line (:octets separator/default)) (recur)
-                :else (entries/record number keyspace #(json/read (entries/utf-8 line)))))))))
+                (mark-of line) (or (follow-marks! state number #(marks/after % (mark-of line))) (recur))
+                :else (entries/record number keyspace #(json/read-object (entries/utf-8 line) entries/fields))))
+        (follow-marks! state @counter marks/check-finished)))))
 
 (defn- open-csv [stream line {given :separator, :as options}]
   (if (some->> (:text given) (re-find #"[\"\r\n]"))
@@ -147,16 +187,18 @@
 (defn open
   "Begins to read a UTF-8 `stream`. Returns `{:next-record f}`, where `(f)` is the next record of
   `quorate.tools.entries` or nil; or `{:lines stream}`, perhaps with a `:notice`; or `{:dump format :stream stream}` for
-  `dumps/read!`. Refused input has a single record, with the problem.
+  `dumps/read!`. Refused input has a single record, with the problem. Only its end shows whether a dump or an export is
+  whole, so an export also has its `:stream`, to be saved instead of read.
 
   `options`: `:format`, `:separator`, `:key-column`, `:value-column`, lines to `:skip`, the default `:keyspace`, and
   `:structured?` to allow dumps and rule out plain lines."
   [stream options]
   (let [options           (update options :skip #(or % 0))
-        [detected stream] (examine (doto stream (skip-lines! (:skip options))) #(detect % options))
+        [detected stream] (examine (skipping stream (:skip options)) #(detect % options))
         opened            (case (:format detected)
                             "lines"           {:lines stream, :notice (:notice detected)}
-                            "jsonl"           {:next-record (json-records stream options)}
+                            "jsonl"           {:next-record (json-records stream options)
+                                               :stream      (when (some-> (:line detected) marks/mark) stream)}
                             "csv"             (open-csv stream (:line detected) options)
                             ("etcd" "consul") {:dump (:format detected), :stream stream}
                             nil               detected)]

@@ -5,7 +5,7 @@
             [quorate.common.connection :as connection]
             [quorate.common.files :as files]
             [quorate.common.header-text :as header-text]
-            [quorate.tools.answers :refer [stop]])
+            [quorate.tools.answers :refer [stop warn]])
   (:import (clojure.lang ExceptionInfo)
            (java.io IOException)
            (javax.net.ssl SSLContext)))
@@ -24,6 +24,16 @@
                    (or (:url (connection/endpoint (str/trim text)))
                        (stop 2 (pr-str text) " is not a server URL; write it like http://localhost:3000."))))))
 
+(defn- warn-of-wrapping
+  "It is still sent: an admin token may really have quotes, since Docker's --env-file keeps them."
+  [source token]
+  (when-let [what (condp re-find token
+                    #"^[A-Z_]*TOKEN=." "a variable's name"
+                    #"^[\"'\u2018-\u201F].*[\"'\u2018-\u201F]$" "quotation marks"
+                    nil)]
+    (warn (str "Warning: " source " has " what ", which the server takes for a part of the token; keep only the "
+               "token itself."))))
+
 (defn- checked-token [source token]
   (cond (not (re-matches #"[^\x00-\x20\x7f]+" token))
         (stop 2 source " must contain only the token, as printed by quorate token.")
@@ -31,7 +41,7 @@
         (str/includes? token "\uFFFD")
         (stop 2 source " cannot be decoded; write the token in UTF-8, and for a variable also set LC_ALL=C.UTF-8.")
 
-        :else token))
+        :else (doto token (->> (warn-of-wrapping source)))))
 
 (defn- file-token [^String file]
   (try

@@ -14,6 +14,11 @@
 (deferred in-words 'quorate.impl.codec.split-keys/in-words)
 (deferred crossing 'quorate.impl.codec.split-keys/crossing)
 
+(defn naming-keys
+  "A log line or event of the engine, with its keys decoded."
+  [^String text]
+  (cond-> text (.contains text "#x") in-words))
+
 (defn readable
   "The engine's `message` for the error `code`, with the keys of a denial decoded."
   [code message]

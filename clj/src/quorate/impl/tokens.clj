@@ -7,7 +7,8 @@
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.queue-keys :as queue-keys]
-            [quorate.impl.tokens.grants :as grants])
+            [quorate.impl.tokens.grants :as grants]
+            [quorate.impl.tokens.placeholders :refer [placeholder?]])
   (:import (clojure.lang ExceptionInfo)
            (java.nio.charset StandardCharsets)
            (java.security MessageDigest)
@@ -109,6 +110,8 @@
               (str/join ", " known-keys) "."))
   (when-not (and (string? token) (<= 1 (alength (utf-8 token)) token-bytes-max))
     (invalid! :token "A token needs a :token, a secret string of 1 to " token-bytes-max " bytes."))
+  (when (placeholder? token)
+    (invalid! :token "A :token looks like a placeholder, but variables are not expanded here; pass the secret itself."))
   (when-not (or (nil? token-name) (and (string? token-name) (re-matches #"[A-Za-z0-9._-]{1,100}" token-name)))
     (invalid! :name "A token's :name must be a string of 1 to 100 letters, digits and . _ -"))
   (doseq [{k :key} flags :when (not (contains? #{nil true false} (spec k)))]
@@ -127,6 +130,13 @@
   "Typed grants are also kept as EDN text, for listings."
   [spec {kind :key, :keys [typed?]}]
   [kind (mapv #(if typed? (String. (codec/text-bytes %) StandardCharsets/UTF_8) %) (spec kind))])
+
+(defn- only-keys
+  "In a stored record, an empty prefix in `wide` also matches the paths of all queues and logs."
+  [spec wide narrow]
+  (if (some #{""} (spec wide))
+    (-> spec (update wide #(remove #{""} %)) (update narrow #(distinct (cons "" %))))
+    spec))
 
 (defn printed
   "The record with this `hash` and the grants among `fields`, which are in their stored form."
@@ -149,4 +159,5 @@
     (invalid! :tokens "A token must be a map, such as {:token \"secret\", :admin? true}."))
   (check! spec)
   (printed (hashed (:token spec))
-           (-> spec (into (map #(listed spec %)) grants/lists) (into (map #(compiled spec %)) hex-fields))))
+           (-> spec (into (map #(listed spec %)) grants/lists) (into (map #(compiled spec %)) hex-fields)
+               (only-keys :read :read-keys) (only-keys :write :write-keys))))

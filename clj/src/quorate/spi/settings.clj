@@ -3,7 +3,8 @@
   Unlike `quorate.spi`, this does not load the library, so `--help` is quick."
   (:require [quorate.impl.codec.write-options :as write-options]
             [quorate.impl.config.rules :as rules]
-            [quorate.impl.config.settings :as settings]))
+            [quorate.impl.config.settings :as settings]
+            [quorate.impl.tokens.placeholders :as placeholders]))
 
 (set! *warn-on-reflection* true)
 
@@ -18,6 +19,8 @@
                                 :port               [1 65535]
                                 (:ms :bytes :count) (or variable-range [(or least 1) (or most 999999999999)])
                                 nil)))))
+
+(def placeholder? "See `quorate.impl.tokens.placeholders`." placeholders/placeholder?)
 
 (def write-fields
   "The rows of `quorate.impl.codec.write-options` that have a `:field`."

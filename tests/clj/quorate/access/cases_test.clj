@@ -108,8 +108,7 @@
    ;; Raw prefixes of _queues/ and _logs/ apply only over HTTP: `reaches_by_path` in the engine.
    [{:read ["_queues/mail" "_logs/e"]}       [] [read-queue inspect-log :read-log]]
    [{:write ["_queues/mail" "_locks/"]}      [] [produce consume administer :enqueue-longer]]
-   [{:read [""], :write [""]}                all-raw [produce read-queue consume administer :enqueue-longer
-                                                      :append inspect-log :read-log administer-log]]
+   [{:read [""], :write [""]}                all-raw]
 
    ;; A client takes these steps itself, so it needs the right to read, and to write a reader's position.
    [{:read_edn ["nil"]}                      [:get-typed read-queue inspect-log] [:read-log]]

@@ -23,15 +23,19 @@
   [admin & grants]
   (mapv deref (mapv #(future (api/with-token admin %)) grants)))
 
-(defn- described [spec]
-  (val (first (tokens/grants [{:key (utf-8 "_tokens/t"), :value (utf-8 (tokens/record (assoc spec :token "t")))}]))))
+(defn- described
+  "With `:stored`, which replaces fields of the record, as an earlier release wrote them."
+  [spec]
+  (let [record (merge (read-string (tokens/record (assoc (dissoc spec :stored) :token "t"))) (:stored spec))]
+    (val (first (tokens/grants [{:key (utf-8 "_tokens/t"), :value (utf-8 (pr-str record))}])))))
 
 (deftest a-description-says-what-a-token-can-really-do
   (are [spec sentences] (= sentences (pop (:allows (described spec))))
     {}                            []
     {:read ["a/"], :read-keys ["b\n"]} ["Read the raw keys that start with \"a/\" or \"b\\n\"."]
     {:write-keys ["" "_queues/"]} ["Write all raw keys."]
-    {:read [""]}                  ["Read all raw keys."
+    {:read [""], :write #{""}}    ["Read all raw keys." "Write all raw keys."]
+    {:stored {:read [""]}}        ["Read all raw keys."
                                    "Over HTTP, read the payloads of all queues whose names are strings."
                                    "Over HTTP, read the payloads of all logs whose names are strings."]
     {:write ["_logs/a"]}          [(str "Over HTTP, write to, take from, configure and delete the logs whose names "
@@ -44,7 +48,8 @@
     {:submit? true}               ["Submit any entry to the root group's state machine."]
     {:lock-prefixes ["order-"]}   ["Use the locks whose names start with \"order-\"."])
   (are [n spec] (= n (count (:warnings (described spec))))
-    1 {:read [""], :write [""]}
+    1 {:stored {:read [""], :write [""]}}
+    0 {:read [""], :write [""]}
     1 {:write ["_"]}
     1 {:read ["_queues"]}
     1 {:read-keys ["_x"]}
@@ -53,9 +58,9 @@
 
 (deftest creating-listing-and-whoami-agree
   (api/with-server [_ admin nil {:admin-token api/admin}]
-    (let [made (api/data admin "POST /_tokens" :body {:name "t", :read [""], :consume_logs ["a"], :metrics true})
+    (let [made (api/data admin "POST /_tokens" :body {:name "t", :read ["_"], :consume_logs ["a"], :metrics true})
           said (juxt :allows :warnings)]
-      (is (re-find #"every queue and log.*--read-keys" (str (first (:warnings made)))))
+      (is (re-find #"grants queues or logs" (str (first (:warnings made)))))
       (doseq [shown [(last (:tokens (api/data admin "GET /_tokens")))
                      (api/data (assoc admin :token (:token made)) "GET /_whoami")]]
         (is (= (said made) (said shown)))

@@ -4,7 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.cli.progress :as progress]
-            [quorate.cli.support :refer [failure objects output run]]
+            [quorate.cli.support :refer [exported failure objects output run]]
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
             [quorate.load-stub :as stub]
@@ -71,7 +71,7 @@
     (let [expected (doall (contents *store*))]
       (kv/put!! *store* :presence 1 {:while-alive? true})
       (is (= [1111 1] ((juxt :exported :skipped) (object "export" "--output" *path*))))
-      (is (= #{nil "text"} (set (map :keys (objects *url* "export" "n/1")))))
+      (is (= #{nil "text"} (set (map :keys (exported *url* "n/1")))))
       (with-open [other (qt/cluster 1 (assoc api/patient :replicas 1, :raw-split-at ["n/5"]))]
         (let [copy (qt/node other "a")]
           (is (= "Imported 1,111 keys." (output (:url (api/serve copy)) "import" *path*)))
@@ -95,7 +95,7 @@
                 "Value;Key;TTL\r\n\"x;\"\"y\";c d;9000\r\n"]]
     (is (= [0 {}] ((juxt :invalid-lines :errors) (stub/run-load text "--timeout" "60" *url*)))))
   (is (= [{:key "b", :base64 "/w=="} {:key "c d", :value "x;\"y"} {:key ":a", :edn "[1]", :keys "edn"}]
-         (map #(dissoc % :ttl_ms) (objects *url* "export"))))
+         (map #(dissoc % :ttl_ms) (exported *url*))))
   (is (parse-long (ok "ttl" "c d"))))
 
 (deftest queues-and-dead-letters-are-managed

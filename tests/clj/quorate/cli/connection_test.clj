@@ -4,6 +4,7 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
+            [quorate.cli.requests :as requests]
             [quorate.cli.support :refer [certificate! failure objects output run]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.common.connection :as connection]
@@ -47,6 +48,28 @@
         (let [message (failure [dead hung] "put" "k" "3" "--timeout" 1)]
           (is (every? #(str/includes? message %) ["3 No server" dead hung "timed out"]))
           (is (not (str/includes? message "taken effect"))))))))
+
+(deftest a-token-file-is-read-or-its-mistake-is-named
+  (api/with-server [_ {:keys [url]} nil {:admin-token api/admin}]
+    (clusters/with-directory
+     (fn [directory]
+       (let [file (io/file directory "token")]
+         (doseq [[text encoding pattern] [["%s\r\n" "UTF-16" #"^0 $"]
+                                          ["\"%s\"\n" "UTF-8" #"(?s)^1 .*has quotation marks"]
+                                          ["QUORATE_TOKEN=%s\n" "UTF-8" #"(?s)^1 .*has a variable's name"]]]
+           (spit file (format text api/admin) :encoding encoding)
+           (let [message (failure url "keys" "--token-file" file)]
+             (is (and (re-find pattern message) (not (str/includes? message api/admin))) message))))))))
+
+(deftest add-gives-the-new-member-a-client-port
+  (doseq [[host variables place expected]
+          [["localhost" {} [] " --port 3002 --client-port 7002"]
+           ["10.0.0.1" {"INSECURE" "true", "CLIENT_LISTEN" "10.0.0.1"} ["10.0.0.3:3000"]
+            " --client-port 7001 --client-listen 10.0.0.3"]]
+          :let [own     (config/from-env (assoc variables "HOST" host, "PORT" "3001", "CLIENT_PORT" "7001"))
+                members [{:name "a", :url (str "http://" host ":3000")} {:name "b", :url (:url own)}]]]
+    (with-redefs [requests/data (constantly {:name "b", :members members, :join-flags (flags/for-joining own)})]
+      (is (str/ends-with? (:command (first (apply objects "localhost:1" "add" "c" place))) expected)))))
 
 (deftest a-hung-server-does-not-block-an-upload
   (with-open [hung (hung-server)]
@@ -99,7 +122,7 @@
                access ["--ca" ca "--token-file" token]
                ok     #(apply output url (concat access %&))]
            (is (= 1 (:operations (apply stub/run-load "k v\n" url "--timeout" "60" access))))
-           (is (= "{\"key\":\"k\",\"value\":\"v\"}" (ok "export")))
+           (is (= "{\"key\":\"k\",\"value\":\"v\"}" (second (str/split-lines (ok "export")))))
            (ok "lock" "l" "--ttl" 600 "--" "true")
            (ok "backup" (io/file directory "backup"))
            (are [pattern server words] (re-find pattern (apply failure server "put" "k" "v" words))

@@ -6,7 +6,7 @@
             [clojure.test.check.clojure-test :refer [defspec]]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
-            [quorate.cli.support :refer [failure objects output run]]
+            [quorate.cli.support :refer [exported failure objects output run]]
             [quorate.clusters :as clusters]
             [quorate.common.chunks :as chunks]
             [quorate.common.input :as input]
@@ -175,17 +175,17 @@
         (doseq [[text pattern] {(subs (etcd many) 0 100000)          #"(?s)^1 .*truncated.*Nothing was imported"
                                 (etcd (map #(dissoc % "value") many)) #"(?s)^1 .*--keys-only.*Nothing was imported"}]
           (is (re-find pattern (piping text #(failure url "import")))))
-        (is (= [{:key "n/0", :value "kept"}] (objects url "export"))))
+        (is (= [{:key "n/0", :value "kept"}] (exported url))))
       (testing "a permanent key that is left behind fails the command, but not the other keys"
         (let [text (etcd [(kv "_r" "2") (kv "e" "") (kv "l" "1" "lease" 5)])]
           (doseq [words [["import" "--dry-run"] ["import"]]]
             (is (re-find #"(?s)^1 .*reserved name.*\n.*\b1 permanent key of" (piping text #(apply failure url words)))))
-          (is (= ["e" "n/0"] (map :key (objects url "export"))))))
+          (is (= ["e" "n/0"] (map :key (exported url))))))
       (let [text (etcd [(kv [255] [0]) (kv "e" "") (kv "l" "1" "lease" 5)])]
         (is (= [{:imported 2, :skipped 1, :not_carried_over {:revisions 2, :leased 1}}]
                (piping text #(objects url "import"))))
         (is (= [{:key "e", :value ""} {:key "n/0", :value "kept"} {:key_base64 "/w==", :base64 "AA=="}]
-               (objects url "export")))
+               (exported url)))
         (is (re-find #"^0 .*1 key with a lease" (piping text #(failure url "import" "--dry-run"))))
         (piping text #(output url "import" "--lease-ttl" 9000))
         (is (<= 8000 (parse-long (output url "ttl" "l")) 9010)))

@@ -4,7 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [quorate.backup :as backup]
-            [quorate.cli.support :refer [failure objects output run]]
+            [quorate.cli.support :refer [exported failure objects output run]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.queues :as q]
@@ -96,7 +96,7 @@
           _                (kv/compact!! a)
           [lacking having] (map #(:url (api/serve %)) [a b])
           [status out err] (run [lacking having] "export" "--at" old)]
-      (is (= [0 "{\"key\":\"k\",\"value\":\"old\"}\n"] [status out]) err)
+      (is (= [0 ["{\"key\":\"k\",\"value\":\"old\"}"]] [status (rest (pop (str/split-lines out)))]) err)
       (is (re-find (re-pattern (str "^1 Revision " old " is too far back. .* begins at revision " new " .*--from"))
                    (failure lacking "export" "--at" old)))
       (is (= 410 (:status (past {:url lacking} (str "at=" old)))))
@@ -116,7 +116,7 @@
          (let [url      (:url (api/serve store))
                revision (put! store "k" "new")]
            (is (re-find #"^1 .* is too far back" (failure url "export" "--at" old)))
-           (is (= [{:key "k", :value "saved"}] (objects url "export" "--at" (dec (long revision)))))))))))
+           (is (= [{:key "k", :value "saved"}] (exported url "--at" (dec (long revision)))))))))))
 
 (deftest a-token-reads-in-the-past-only-what-it-may-read-now
   (api/with-server [store server retaining {:admin-token api/admin}]

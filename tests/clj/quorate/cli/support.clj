@@ -29,6 +29,11 @@
   [servers & words]
   (mapv (comp walk/keywordize-keys json/read) (re-seq #".+" (apply output servers "--json" words))))
 
+(defn exported
+  "The entries that `quorate export` prints, without its header and end marker."
+  [servers & words]
+  (filterv (complement :quorate_export) (apply objects servers "export" words)))
+
 (defn failure
   "The exit status and message of a command."
   [servers & words]

@@ -6,12 +6,13 @@
             [quorate.backup :as backup]
             [quorate.cli.lines :as lines]
             [quorate.cli.requests :as requests]
-            [quorate.cli.support :refer [failure objects output run]]
+            [quorate.cli.support :refer [exported failure objects output run]]
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.released.fixtures :as fixtures]
             [quorate.ring.api :as api]
+            [quorate.ring.formats.export-marks :as marks]
             [quorate.ring.formats.times :as times]
             [quorate.spi :as spi]
             [quorate.test :as qt]
@@ -110,11 +111,11 @@
             (with-open [in (io/input-stream file)]
               (System/setIn in)
               (try (with-redefs [terminal/terminal? (constantly false)]
-                     (is (= ["prod/299"] (map :key (objects no-server "export" "prod/299" "--from" "-")))))
+                     (is (= ["prod/299"] (map :key (exported no-server "prod/299" "--from" "-")))))
                    (finally (System/setIn before))))))
         (testing "a key whose time has passed would delete its successor"
           (with-redefs [times/now #(.plusSeconds deadline 1)]
-            (is (= [0 "" "Skipped 1 key whose expiry time has passed.\n"]
+            (is (= [0 (str marks/header "\n" marks/end "\n") "Skipped 1 key whose expiry time has passed.\n"]
                    (run no-server "export" "soon" "--from" file)))))
         (doseq [[pattern words] {#"^2 .*directory" [directory]
                                  #"^2 .*overwrite" [file "--output" file]
@@ -157,7 +158,8 @@
            (backup/restore! file (io/file directory child))
            (with-open [^AutoCloseable store (kv/open (fixtures/config directory child (spi/backup-layout file)))]
              (let [[live saved] [(output (:url (api/serve store)) "export") (output no-server "export" "--from" file)]]
-               (is (true? (and (seq live) (= (without-ttls live) (without-ttls saved)))) (str file)))))
+               (is (true? (and (< 2 (count (str/split-lines live)))
+                               (= (without-ttls live) (without-ttls saved)))) (str file)))))
          (doseq [file (cons (snapshot "reducer") (:reducer backups))]
            (is (re-find #"^1 .*not a snapshot of a key-value store"
                         (failure no-server "export" "--from" file)))))))))

@@ -5,8 +5,11 @@
             [clojure.test.check :as check]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
+            [quorate.clusters :as clusters]
             [quorate.ring.config :as config]
-            [quorate.ring.config.flags :as flags])
+            [quorate.ring.config.environment :as environment]
+            [quorate.ring.config.flags :as flags]
+            [quorate.ring.options :as options])
   (:import (clojure.lang ExceptionInfo ILookup)
            (java.io File)))
 
@@ -40,6 +43,7 @@
 (deftest a-file-means-what-it-says
   (are [content variables] (= variables (from-file content))
     "\uFEFF{:port 1} ; a comment"       {"PORT" "1"}
+    "{:allowed-hosts #{\"kv\"}}"        {"ALLOWED_HOSTS" "kv"}
     "{:data-dir nil, :join false}"      {"JOIN" "false"}
     "{:name :a, :cluster [\"b\" \"c\"]}" {"NAME" "a", "CLUSTER" "b,c"})
   (is (= {"PORT" "2"} (from-file "{:port 1}" :arguments ["--port" "2"]))))
@@ -55,6 +59,10 @@
     "{:port 1} :join true" #"has content after its map"
     "{\n:host 10.0.0.1 }"  #"line 2"
     "{:mine/port 1}"       #"unknown key :mine/port"
+    "#:quorate{:port 1}"   #"write :port, without a namespace\.$"
+    "{:join? true}"        #"write :join\.$"
+    "{:DATA_DIR \"d\"}"    #"write :data-dir\.$"
+    "{:port 1, :port 2}"   #"Duplicate key: :port"
     "{\"port\" 1}"         #"unknown key \"port\""
     "{:data-dir [1 2]}"    #"no usable value for :data-dir"
     "{\n:name 010}"        #"line 2, a number with a leading zero"
@@ -67,6 +75,29 @@
     "{:timeout-ms 1, :election-timeout-ms 2}" #"only one of them"
     "{:cluster {:b 1}}"    #"a vector such as")
   (is (thrown-with-msg? ExceptionInfo #"not UTF-8" (from-file "{:name \"\u00fc\"}" :encoding "ISO-8859-1"))))
+
+(deftest no-error-quotes-a-secret
+  (doseq [content ["{:admin-token 3f9asecret}" "{:admin-token a/secret/}" "{:admin-token #secret}"
+                   "{:admin-token \\secret}"
+                   "{:admin-token #uuid \"secret\"}" "{:admin-token #uuid secret}" "{:join :admin-token \"secret\" 1}"
+                   "{:admin-token a secret word}" "{\"secret\" 1, \"secret\" 2}" "{:admin-token \"$secret1234567890\"}"]
+          :let    [message (try (config/from-env (from-file content)) (catch ExceptionInfo e (ex-message e)))]]
+    (is (and (string? message) (not (str/includes? message "secret"))) (pr-str content message))))
+
+;; The text ${QUORATE_ADMIN_TOKEN} became the admin token.
+(deftest no-setting-takes-a-placeholder-for-its-value
+  (doseq [variable config/variables
+          text     ["${QUORATE_ADMIN_TOKEN}" "$QUORATE_ADMIN_TOKEN" "$(QUORATE_ADMIN_TOKEN)" "{{quorate_admin_token}}"]]
+    (is (thrown-with-msg? ExceptionInfo #"variables are not expanded" (config/from-env {variable text})) variable))
+  (doseq [path ["d/${NAME}" "d/$NAME/data"]]
+    (is (thrown-with-msg? ExceptionInfo #"not expanded" (config/from-env {"DATA_DIR" path}))))
+  (is (thrown-with-msg? ExceptionInfo #"not expanded"
+                        (environment/configuration {"ADMIN_TOKEN" "${QUORATE_ADMIN_TOKEN}"} {})))
+  (is (thrown-with-msg? ExceptionInfo #"not expanded" (options/for-handler {:admin-token "${quorate.admin-token}"})))
+  (is (= "$2b$12$0123456789abcdef" (:admin-token (config/from-env {"ADMIN_TOKEN" "$2b$12$0123456789abcdef"}))))
+  (clusters/with-directory
+   #(let [existing (doto (File. (str %) "${NAME}") .mkdir)]
+      (is (= (str existing) (:data-dir (config/from-env {"DATA_DIR" (str existing)})))))))
 
 (deftest strings-and-comments-may-contain-anything
   (let [text   (gen/fmap str/join (gen/vector (gen/elements [" 010 " "\u201C" "'" "\"" "\\" ";" " # " "}" "\u00A0"])))

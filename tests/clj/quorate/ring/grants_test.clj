@@ -56,7 +56,8 @@
                        (for [more [{:admin true} {:admin? "false"} {:name "a\nb"} {:read "a"} {:read [:a]} {:locks :a}
                                    {:metrics? 1} {:produce [:a]} {:lock-prefixes [:a]} {:consume-logs [{}]}
                                    {:queues [{}]} {:data [[]]} {:groups [1]} {:write ["\ud800"]}]]
-                         (assoc more :token "hunter2")))
+                         (assoc more :token "hunter2"))
+                       [{:token "${hunter2}"} {:token "$hunter2"}])
           :let [thrown (try (tokens/record spec) (catch ExceptionInfo e e))]]
     (is (= :raft/invalid (:error (ex-data thrown))) (pr-str spec))
     (is (not (str/includes? (str thrown) "hunter2")))))
@@ -85,7 +86,8 @@
                 "logs" ["\"events\""]}
                (dissoc (last (get (json/read (quorate url "tokens" "--json")) "tokens")) "allows" "warnings")))
         (is (re-find #"(?s)READ-EDN .* GROUPS.*app +no +\[:prices\] +\"orders/\" +:config" (quorate url "tokens")))
-        (quorate url "token" "web" "--produce-queue" ":mail" "--lock-prefix" "order-" "--read" "" "--metrics")
+        (quorate url "token" "web" "--produce-queue" ":mail" "--lock-prefix" "order-" "--read" "" "--read" "_"
+                 "--metrics")
         (is (re-find #"(?s)\nweb:\n  Read all raw.*queue :mail.*with \"order-\".*including those of all.*Warning: "
                      (quorate url "tokens")))
         (are [status method path] (= status (client/status method (str url path) :token token))
@@ -121,6 +123,9 @@
           (is (= :raft/denied (error-of #(kv/get!! store "a")) (error-of #(kv/delete!! store "a")))))
         (is (= [200 403 403 200] (for [token ["old" token], path ["/a" "/a?keys=text"]]
                                    (client/status "GET" (str url path) :token token))))
+        (testing "an empty prefix reaches queues only in a token that is already stored"
+          (is (= [200 403] (for [token ["old" (quorate url "token" "new" "--read" "")]]
+                             (client/status "GET" (str url "/_queues/mail/jobs") :token token)))))
         (testing "all raw keys, but not the tokens"
           (is (= [odd "a"]
                  (map :key (:entries (kv/scan!! (kv/raw old) "")))

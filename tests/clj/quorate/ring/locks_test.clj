@@ -7,6 +7,8 @@
             [clojure.test.check.properties :as prop]
             [quorate.cli.lease :as lease]
             [quorate.cli.locks :as cli-locks]
+            [quorate.cli.child :as child]
+            [quorate.cli.support :as support]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.locks.entries :as entries]
             [quorate.kv :as kv]
@@ -44,10 +46,11 @@
     (is (waiters? *store* :order 2))
     (is (= 202 (:status (renew *http* waiter))) "renewing keeps its place")
     (is (= {:holders [{:server "a", :note_edn "{:n 1}"}]
-            :waiters [{:server "http", :ttl 600, :note "curl"} {:server "a"}]}
+            :waiters [{:server "http", :holder "HTTP client (from 127.0.0.1)", :ttl 600, :note "curl"} {:server "a"}]}
            (update-vals (data *http* "GET /_locks/:order?keys=edn") (partial map #(dissoc % :token :since)))))
     (is (some #{":order"} (str/split-lines (quorate (:url *http*) "locks" "--keys" "edn"))))
-    (is (re-find #"\nwaiter \d+ http curl\n" (quorate (:url *http*) "locks" ":order" "--keys" "edn")))
+    (is (re-find #"\nwaiter \d+ HTTP client \(from 127.0.0.1\) curl\n"
+                 (quorate (:url *http*) "locks" ":order" "--keys" "edn")))
     (let [polls (doall (repeatedly 2 #(future (renew *http* waiter "?wait=20"))))
           _     @(l/release! first-grant)
           token (:token (:json @(first polls)))]
@@ -55,6 +58,26 @@
       (is (not (realized? last-grant)))
       (is (= [204 410 410] [(release *http* waiter) (release *http* waiter) (:status (renew *http* waiter))]))
       (is (< (:token first-grant) token (:token @last-grant))))))
+
+(deftest a-holder-is-not-shown-as-holding-since-it-began-to-wait
+  (let [[holder waiter] (doall (repeatedly 2 #(call *http* "POST /_locks/since?ttl=600")))
+        since           #(some-> (data *http* "GET /_locks/since") :holders first :since
+                                 java.time.Instant/parse inst-ms)
+        _               (release *http* holder)
+        released-ms     (System/currentTimeMillis)]
+    (is (nil? (since)))
+    (is (= 200 (:status (renew *http* waiter))))
+    (is (<= released-ms (long (since))))))
+
+(deftest the-lock-command-says-which-process-holds-the-lock
+  (let [note (promise)]
+    (with-redefs [child/start (let [start child/start]
+                                (fn [& arguments]
+                                  (deliver note (:note (first (:holders (l/info *store* "who")))))
+                                  (apply start arguments)))]
+      (support/output (:url *http*) "lock" "who" "--" "true" "a secret argument"))
+    (is (re-matches (re-pattern (str "quorate lock, pid " (.pid (java.lang.ProcessHandle/current)) " on \\S+: true"))
+                    (str (deref note 0 nil))))))
 
 (deftest a-retried-acquisition-does-not-wait-behind-itself
   (let [ask   http/ask

@@ -196,7 +196,7 @@
     ""                            "empty"
     "{'a':"                       "Invalid JSON"
     (nested 65)                   "depth"
-    "1e999"                       "$decimal"
+    "1e9999"                      "$decimal"
     "{'a_b':1,'aB':2}"            "Two fields"
     "{'$uuid':'1-1-1-1-1'}"       "not a valid $uuid"
     "{'$instant':'today'}"        "not a valid $instant"
@@ -206,6 +206,15 @@
     "{'$set':1}"                  "not a valid $set"
     "{'$map':[]}"                 "not a valid $map"
     "{'\\ud800':1}"               "surrogate"))
+
+;; A customer's id came back as cus_nffr_fe, and an amount rounded.
+(deftest json-that-is-data-comes-back-as-it-was-sent
+  (doseq [body [(str "{\"cus_NffrFe\":1,\"a-b_c\":2,\"com.Acme/x\":3,\"a" (subs (str id) 1) "\":4}")
+                "[12345678901234567.89,1E-400,1E+999,0.1,1.0]"]]
+    (call *http* "POST /_queues/same?format=json" :body body)
+    (is (= body (:text (take-from (q/queue *store* "same") "&format=json")))))
+  (is (= [0.1 9.9 {:user-id 1, :my-app/unit-price 2}]
+         (received "[0.1,9.90,{\"userID\":1,\"my-app/unit_price\":2}]"))))
 
 (defrecord Order [unit-price])
 

@@ -44,8 +44,8 @@
 (def ^:private import-cases
   (for [[input status strict pattern] [[:whole 0 0 #""]
                                        [:dump 0 0 #""]
-                                       [:empty 0 1 #"has no keys"]
-                                       [:only-a-header 0 1 #"has no keys"]
+                                       [:empty 1 1 #"has no keys"]
+                                       [:only-a-header 1 1 #"has no keys"]
                                        [:cut-csv 0 1 #"may be truncated"]
                                        [:expired 0 1 #"1 key whose expiry time has passed"]
                                        [:ephemeral 0 1 #"1 ephemeral key"]

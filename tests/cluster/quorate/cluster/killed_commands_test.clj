@@ -37,9 +37,9 @@
   [url file]
   (let [[status out errors] (run url "import" file "--dry-run" "--strict")]
     (if (= 0 status)
-      (is (true? (= (output url "export") (str/trim out))))
-      (is (re-find #"may be truncated; check|has no keys; check" errors) errors))
-    (when (and (not= 0 status) (pos? (.length (io/file file))))
+      (is (true? (= (rest (pop (str/split-lines (output url "export")))) (str/split-lines out))))
+      (is (re-find #"may be truncated; check|has no keys; check|no end marker" errors) errors))
+    (when (not= 0 status)
       (is (= 1 (first (run url "import" file "--dry-run"))) "also without --strict"))))
 
 (defn- restored? [directory] (.exists (io/file directory "group-0")))

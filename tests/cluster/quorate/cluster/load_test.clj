@@ -188,6 +188,14 @@
           (is (= 1 status))
           (is (str/includes? err "No node can be reached") err))))))
 
+;; The file was emptied at the start, so a run that was killed or failed lost the previous plot.
+(deftest a-run-that-draws-no-plot-leaves-the-previous-one
+  (let [plot (doto (File/createTempFile "quorate" ".svg") .deleteOnExit (spit "before"))]
+    (with-open [closed (doto (java.net.Socket.) (.bind (java.net.InetSocketAddress. "127.0.0.1" 0)))]
+      (is (= 1 (:status (run-loader [] "-n" "1" "--timeout-ms" "200" "--plot" (str plot)
+                                    (str "127.0.0.1:" (.getLocalPort closed)))))))
+    (is (= "before" (slurp plot)))))
+
 (deftest bad-usage-is-one-sentence-and-status-2
   (doseq [[arguments sentence] {["--rate" "fast"] "--rate fast", ["nowhere"] "\"nowhere\" is not a node"
                                 ["--plot" "/dev/null/x.svg" "-n" "1"] "--plot"}]

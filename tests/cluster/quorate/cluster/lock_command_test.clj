@@ -112,10 +112,11 @@
     (is (= [130 false []] [(exit run) (running? child) (contenders "interrupt")]))))
 
 (deftest progress-appears-only-on-a-terminal
-  (let [output (fn [run] (when (= 0 (exit run)) (slurp (:out run))))]
-    (is (re-matches #"(\rImporting  \d+ s\e\[K)+\r\e\[KImported 0 keys.\r\n"
-                    (output (on-terminal "import" "/dev/null"))))
-    (is (= "Imported 0 keys.\n" (output (launch [*server*] "import" "/dev/null"))))))
+  (let [output (fn [run] (when (= 0 (exit run)) (slurp (:out run))))
+        file   (doto (java.io.File/createTempFile "quorate" ".csv") .deleteOnExit (spit "key,value\nimported,1\n"))]
+    (is (re-matches #"(?s).*\rImporting  [^\r]+\e\[K\r\e\[KImported 1 key.\r\n"
+                    (output (on-terminal "import" (str file)))))
+    (is (= "Imported 1 key.\n" (output (launch [*server*] "import" (str file)))))))
 
 (deftest the-command-dies-with-its-supervisor
   ;; The forwarded signal proves that supervision has begun.

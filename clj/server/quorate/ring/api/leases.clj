@@ -4,6 +4,7 @@
             [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [all done otherwise then then-compose]]
             [quorate.queues :as queues]
+            [quorate.ring.access :as access]
             [quorate.ring.access.admission :as admission]
             [quorate.ring.access.audit :as audit]
             [quorate.ring.api.handles :as handles]
@@ -42,8 +43,7 @@
   (when (and worker (or (not (<= 1 (.codePointCount worker 0 (count worker)) worker-chars-max))
                         (re-find #"\p{Cc}" worker)))
     (request/refuse 400 "worker must be a name of 1 to " worker-chars-max " characters, without control characters."))
-  (let [known (remove nil? [(some->> (:name grant) (str "token ")) (some->> (request/peer request) (str "from "))])]
-    (str (or worker "HTTP worker") (when (seq known) (str " (" (str/join ", " known) ")")))))
+  (access/described (or worker "HTTP worker") grant request))
 
 (defn- escaped
   "`text` in a form that is safe in a header, a path segment and a query."

@@ -3,6 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [done otherwise then then-compose]]
             [quorate.impl.log-queue :as log-queue]
+            [quorate.ring.access :as access]
             [quorate.ring.access.admission :as admission]
             [quorate.ring.api.catalog :as catalog]
             [quorate.ring.api.links :as links]
@@ -97,6 +98,7 @@
         opts        {:ttl-ms  (* 1000 (long (request/whole "ttl" ttl 1 ttl-seconds-max ttl-seconds)))
                      :permits (request/whole "permits" permits 1 Integer/MAX_VALUE 1)
                      :note    note
+                     :holder  (access/described "HTTP client" (:grant context) request)
                      :id      (when id (or (parse-uuid id) (request/refuse 400 "id must be a random UUID.")))}]
     (then-compose (spi/enqueue-lock! kv lock-name opts timeout-ms)
                   (fn [lease]
@@ -143,15 +145,20 @@
 (def ^:private listed-max "Holders, and waiters, per lock in a listing." 20)
 
 (defn- contender [kv {:keys [note ttl-ms since-ms] :as entry}]
-  (cond-> (select-keys entry [:token :server :undecodable])
+  (cond-> (select-keys entry [:token :server :holder :undecodable])
     since-ms     (assoc :since (str (Instant/ofEpochMilli since-ms)))
     ttl-ms       (assoc :ttl (quot (long ttl-ms) 1000))
     (some? note) (merge (if (string? note) {:note note} {:note-edn (spi/write-edn kv note)}))))
 
+(defn- as-holder
+  "A ticket's time is that of its wait until a renewal finds that it holds the lock."
+  [{:keys [ttl-ms held?] :as entry}]
+  (cond-> entry (and ttl-ms (not held?)) (dissoc :since-ms)))
+
 (defn- line [kv lock-name opts most]
   (let [{:keys [holders waiters capped?]} (inspection/contenders kv lock-name (assoc opts :limit contenders-max))
         shown #(mapv (partial contender kv) (take most %))]
-    (cond-> {:holders (shown holders), :waiters (shown waiters), :waiting (count waiters)}
+    (cond-> {:holders (shown (map as-holder holders)), :waiters (shown waiters), :waiting (count waiters)}
       capped? (assoc :capped? true, :waiting contenders-max))))
 
 (defn inspect

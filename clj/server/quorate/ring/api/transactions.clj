@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [quorate.impl.futures :refer [done otherwise then then-compose]]
             [quorate.ring.access.audit :as audit]
+            [quorate.ring.formats.export-marks :as marks]
             [quorate.ring.formats.times :as times]
             [quorate.ring.formats.values :as values]
             [quorate.ring.http.request :as request]
@@ -149,6 +150,18 @@
     (catch clojure.lang.ExceptionInfo e
       (request/refuse (:status (response/failure e)) "Line " (inc (long n)) ": " (ex-message e)))))
 
+(defn- lines-of
+  "The [[line]]s of a body, which may be a whole export."
+  [context ^String text]
+  (let [state (volatile! nil)
+        lines (into [] (keep-indexed (fn [n text]
+                                       (if-let [mark (marks/mark text)]
+                                         (do (vswap! state marks/after mark) nil)
+                                         (when-not (str/blank? text) (line context n text)))))
+                    (iterator-seq (.iterator (.lines text))))]
+    (marks/check-finished @state)
+    lines))
+
 (defn- write-parts
   "Writes one part after the other. A future of the response."
   ^CompletableFuture [store [part & more] written revision]
@@ -183,8 +196,7 @@
 (defn load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
   [{:keys [store] :as context} {:keys [octets]}]
-  (let [lines   (into [] (keep-indexed #(when-not (str/blank? %2) (line context %1 %2)))
-                      (str/split-lines (values/body-text octets)))
+  (let [lines   (lines-of context (values/body-text octets))
         puts    (filterv vector? lines)
         omitted (frequencies (keep {:ephemeral :skipped, :expired :expired} (filter keyword? lines)))
         parts   (partition-all part-lines puts)]

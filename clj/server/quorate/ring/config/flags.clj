@@ -3,6 +3,7 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.tools.cli :as cli]
+            [quorate.common.address :as address]
             [quorate.common.files :as files]
             [quorate.common.text :as text]
             [quorate.ring.config.split-keys :as split-keys]
@@ -51,11 +52,13 @@
 
 (defn for-joining
   "The flags that a new member should share with the server that has this configuration. Includes no secrets."
-  [{:keys [scheme insecure? tls listen tuning]}]
+  [{:keys [scheme insecure? tls listen tuning client-address]}]
   (vec (concat (when (= "https" scheme) ["--https"])
                (when insecure? ["--insecure"])
                (mapcat (fn [[k ^String file]] [(str "--tls-" (name k)) (.getAbsolutePath (File. file))]) tls)
                (when (#{"0.0.0.0" "::"} listen) ["--listen" listen])
+               (when-let [[_ host port] (some->> client-address (re-matches #"\[?(.*?)\]?:(\d+)"))]
+                 (concat ["--client-port" port] (when-not (address/loopback? host) ["--client-listen" host])))
                (for [row   (filter :same-on-all? settings/rows)
                      :let  [value (get tuning (:key row))]
                      :when (some? value)
@@ -128,8 +131,8 @@
     (str/replace content #"\r\n?" "\n")))
 
 (def ^:private token
-  "A string, a comment, or a bare word."
-  #"(?s)\"(?:[^\"\\]++|\\.)*+\"|;[^\n]*|[^\s,\";\[\]{}()]+")
+  "A string, a comment, the start of a set, or a bare word."
+  #"(?s)\"(?:[^\"\\]++|\\.)*+\"|;[^\n]*|#\{|[^\s,\";\[\]{}()]+")
 
 (defn- pitfall
   "What is wrong with a token that EDN would read differently than its author meant. Never quotes it: it may be secret."
@@ -153,23 +156,51 @@
                      why ".")))
     content))
 
+(def ^:private error-kind
+  "The beginnings of clojure.edn's messages, up to where they quote the text."
+  #"^(?:EOF while reading(?: string)?|Duplicate key|Map literal .* forms|(?:Invalid|Unmatched|Unsupported) [a-z]+)")
+
+(defn- refuse-syntax
+  "Never quotes the reader's message, which may be about a token that lacks its quotes."
+  [file line thrown]
+  (let [message (str (ex-message (or (ex-cause thrown) thrown)))
+        twice   (second (re-matches #"Duplicate key: :(\S+)" message))]
+    (refuse-file file "is not valid EDN"
+                 (some->> (if (some-> twice row-of) message (re-find error-kind message)) (text/fmt " (%s)"))
+                 "; correct it near line " line ", and put strings in double quotes.")))
+
 (defn- map-in [file]
   (let [in       (LineNumberingPushbackReader. (StringReader. (check-tokens file (text-in file))))
         form     #(try (edn/read {:eof ::end} in)
-                       (catch RuntimeException e
-                         (refuse-file file "is not valid EDN (" (ex-message (or (ex-cause e) e))
-                                      "); correct it near line " (.getLineNumber in)
-                                      ", and put strings in double quotes.")))
+                       (catch RuntimeException e (refuse-syntax file (.getLineNumber in) e))
+                       ;; The reader of #uuid asserts that it gets a string.
+                       (catch AssertionError e (refuse-syntax file (.getLineNumber in) e)))
         settings (form)]
     (cond (not (map? settings)) (refuse-file file "must be a map, such as {:port 3000}.")
           (not= ::end (form))   (refuse-file file
                                              "has content after its map; put all options between one pair of braces.")
           :else                 settings)))
 
+(defn- meant-option
+  "The option that `k` spells in another way, such as the library's or the variable's."
+  [k]
+  (when (or (ident? k) (string? k))
+    (let [plain #(-> (name %) text/lower (str/replace #"^(?:--|quorate[._-])|[?:=]$" "") (str/replace "_" "-"))]
+      (some #(when (some #{(plain k)} [(option-of %) (plain (:key %))]) (option-of %)) settings/rows))))
+
+(defn- refuse-key
+  "Anything but a keyword may be a secret that has slipped out of its place."
+  [file k]
+  (if-let [meant (meant-option k)]
+    (refuse-file file "has the unknown key " (pr-str k) "; write :" meant
+                 (when (qualified-ident? k) ", without a namespace") ".")
+    (if (keyword? k)
+      (refuse-file file "has the unknown key " k "; the keys are " (all-options ":") ".")
+      (refuse-file file "has a value where a key belongs; give each key, such as :port, exactly one value."))))
+
 (defn- setting [file [k value]]
   (let [option   (when (keyword? k) (word k))
-        variable (or (some-> option row-of :variable)
-                     (refuse-file file "has the unknown key " (pr-str k) "; the keys are " (all-options ":") "."))
+        variable (or (some-> option row-of :variable) (refuse-key file k))
         many?    (and (= :list (type-of option)) (coll? value) (every? word value))
         text     (cond many?                                                      (str/join "," (map word value))
                        (and (= :split-at k) (coll? value) (every? string? value)) (split-keys/text value)

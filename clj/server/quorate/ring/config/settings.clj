@@ -4,7 +4,8 @@
             [quorate.common.files :as files]
             [quorate.common.text :refer [lower]]
             [quorate.ring.config.split-keys :as split-keys]
-            [quorate.spi.settings :refer [rows]]))
+            [quorate.spi.settings :refer [placeholder? rows]])
+  (:import (java.io File)))
 
 (set! *warn-on-reflection* true)
 
@@ -52,6 +53,10 @@
 
 (defn- parse [{:keys [variable type], [least most] :range} text]
   (let [must-be #(refuse-value variable " is \"" text "\"; it must be " % ".")]
+    ;; The message must not quote it: a secret can look like one.
+    (when (and (placeholder? text) (not (and (#{:file :directory} type) (.exists (File. ^String text)))))
+      (refuse-value variable " looks like a placeholder, but variables are not expanded here; write the value itself,"
+                    " or set it in the environment instead."))
     (case type
       (:text :list)             text
       :host                     (host-to-bind variable text)

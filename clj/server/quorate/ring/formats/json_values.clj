@@ -3,6 +3,7 @@
   docs/reference/http-details.md defines the mapping."
   (:require [clojure.string :as str]
             [quorate.common.text :refer [lower]]
+            [quorate.ring.formats.expansion :as expansion]
             [quorate.ring.formats.values :as values]
             [quorate.ring.http.request :as request]
             [quorate.ring.json :as json]
@@ -12,13 +13,15 @@
            (java.time ZoneId)
            (java.time.temporal TemporalAccessor TemporalAmount)
            (java.util Date)
-           (quorate.impl UnknownRecord)))
+           (quorate.impl UnknownRecord)
+           (tools.jackson.core JsonParser)))
 
 (set! *warn-on-reflection* true)
 
 ;; --- from JSON
 
 (def ^:private field-name #"(?:[a-z][\w.-]*+/)?[a-z][\w-]*+\??")
+(def ^:private one-spelling "unit_price, unit-price or unitPrice." #"[a-z\d._?]++|[a-z\d.?-]++|[a-zA-Z\d?]++")
 (def ^:private keyword-name #"(?:[\p{L}_][\p{L}\d_.-]*+/)?[\p{L}_][\p{L}\d_.*+!?<>=-]*+")
 (def ^:private decimal #"-?\d{1,1000}(?:\.\d{1,1000})?(?:[eE][+-]?\d{1,3})?")
 (def ^:private uuid #"\p{XDigit}{8}(?:-\p{XDigit}{4}){3}-\p{XDigit}{12}")
@@ -42,9 +45,11 @@
       (invalid tag text)))
 
 (defn- field-key
-  "Spells a name as `Codec.record` spells a component's."
+  "Spells a name as `Codec.record` spells a component's. Any other name is data, which a worker must get unchanged."
   [text]
-  (if (re-matches field-name text)
+  (if (and (re-matches field-name text)
+           (every? #(re-matches one-spelling %) (.split ^String text "/"))
+           (not (re-matches uuid text)))
     (keyword (lower (str/replace text #"(?<=[a-z0-9])(?=[A-Z])|_" "-")))
     text))
 
@@ -71,16 +76,22 @@
         (vector? x) (mapv from-json x)
         :else       x))
 
-(defn- from-number [n]
-  (cond (instance? BigInteger n) (bigint n)
-        (integer? n)             (long n)
-        (infinite? n)            (request/refuse 400 "A number is too large for a double; send it as $decimal.")
-        :else                    n))
+(defn- from-fraction
+  "A double, unless that would round it."
+  [^double n text]
+  (let [^BigDecimal exact (parsed "$decimal" text)]
+    (if (and (Double/isFinite n) (zero? (.compareTo exact (BigDecimal/valueOf n)))) n exact)))
+
+(defn- from-number [^JsonParser in]
+  (let [n (.getNumberValue in)]
+    (cond (instance? BigInteger n) (bigint n)
+          (integer? n)             (long n)
+          :else                    (from-fraction (double n) (.getString in)))))
 
 (defn read-value
   "The value that the JSON `text` stands for. Rejects the request if there is none."
   [text]
-  (from-json (json/read text from-number)))
+  (expansion/parsing text #(from-json (json/read text from-number))))
 
 ;; --- to JSON
 
@@ -144,7 +155,7 @@
   "Programs with a JSON codec of their own store JSON as bytes."
   [octets]
   (let [text (or (values/text-of octets) (inexpressible "it is binary data"))]
-    (try (json/read text)
+    (try (json/check text)
          (catch ExceptionInfo e (inexpressible "its bytes are not JSON (" (ex-message e) ")")))
     octets))
 

@@ -4,6 +4,7 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.common.text :refer [lower]]
+            [quorate.ring.formats.expansion :as expansion]
             [quorate.ring.formats.json-values :as json-values]
             [quorate.ring.formats.values :as values]
             [quorate.ring.http.request :as request]
@@ -29,11 +30,11 @@
 (defn read-edn
   "The only value in `text`. `what` names that part of the request."
   [what text]
-  (let [in    (PushbackReader. (StringReader. text))
-        value (next-edn what in)]
-    (when (or (identical? in value) (not (identical? in (next-edn what in))))
-      (request/refuse 400 "The " what " must be exactly one EDN value."))
-    value))
+  (expansion/parsing text #(let [in    (PushbackReader. (StringReader. text))
+                                 value (next-edn what in)]
+                             (when (or (identical? in value) (not (identical? in (next-edn what in))))
+                               (request/refuse 400 "The " what " must be exactly one EDN value."))
+                             value)))
 
 (defn edn?
   "Whether the body of a request is EDN."

@@ -5,7 +5,7 @@
             [quorate.ring.json :as json]
             [quorate.spi.settings :as settings])
   (:import (java.time Instant OffsetDateTime)
-           (java.time.format DateTimeParseException)))
+           (java.time.format DateTimeFormatter DateTimeFormatterBuilder DateTimeParseException ResolverStyle)))
 
 (set! *warn-on-reflection* true)
 
@@ -15,13 +15,24 @@
 
 (def ^:private delay-seconds-max 31536000)
 
-(defn- timestamp [text]
+(def ^:private ^DateTimeFormatter time-format
+  "Its offset may also be +0000 or +00, as strftime and PostgreSQL write it."
+  (-> (DateTimeFormatterBuilder.) .parseCaseInsensitive (.append DateTimeFormatter/ISO_LOCAL_DATE_TIME)
+      .parseLenient (.appendOffset "+HH" "Z") .toFormatter (.withResolverStyle ResolverStyle/STRICT)))
+
+(defn- any-time ^Instant [text]
   (try
     ;; RFC 3339 allows a space for the T. In a query, the unescaped plus of an offset also arrives as a space.
-    (let [time (OffsetDateTime/parse (-> text (str/replace #"^(\d{4}-\d\d-\d\d) " "$1T") (str/replace " " "+")))]
-      (when (and (pos? (.toEpochSecond time)) (<= (.getYear time) 9999))
-        (.toInstant time)))
+    (-> text (str/replace #"^(\d{4}-\d\d-\d\d) " "$1T") (str/replace #" (?=[+-])" "") (str/replace " " "+")
+        (OffsetDateTime/parse time-format) .toInstant)
     (catch DateTimeParseException _ nil)))
+
+(def ^:private year-10000 (Instant/parse "+10000-01-01T00:00:00Z"))
+
+(defn- timestamp [text]
+  (when-let [time (any-time text)]
+    (when (and (pos? (.getEpochSecond time)) (.isBefore time year-10000))
+      time)))
 
 (defn instant
   "The Instant in `text`, the value of `field`."
@@ -29,6 +40,12 @@
   (or (when (string? text) (timestamp text))
       (request/refuse 400 field " must be an RFC 3339 time between 1970 and 9999, such as 2030-01-31T09:00:00Z, not "
                       (json/shown text) ".")))
+
+(defn- expiry-time
+  "Unlike an [[instant]], it may be in any later year: programs write \"never\" that way, and exports carry it."
+  [field text]
+  (let [time (when (string? text) (any-time text))]
+    (if (some-> time .getEpochSecond pos?) time (instant field text))))
 
 (def ^:private unit-seconds
   (into {} (for [[seconds names] {1     ["s" "sec" "secs" "second" "seconds"]
@@ -67,7 +84,7 @@
 
 (defn- option-value [{:keys [field type]} value item]
   (case type
-    :instant       (instant field value)
+    :instant       (expiry-time field value)
     :flag          (if (boolean? value) value (refuse item field " must be true or false"))
     (:ms :seconds) (let [most (long (integer-max type)), seconds? (= :seconds type)]
                      (if (and (pos-int? value) (<= (long value) most))
@@ -95,8 +112,8 @@
   "Why exports and imports leave out `entry`, a line of `POST /_keys`, or nil. An `:ephemeral` key would outlive its
   owner, and writing an `:expired` one would delete the key's current value."
   [{:strs [ephemeral], deadline "expires_at"}]
-  (cond ephemeral                                                       :ephemeral
-        (and deadline (.isAfter (now) (instant "expires_at" deadline))) :expired))
+  (cond ephemeral                                    :ephemeral
+        (some-> deadline any-time (.isBefore (now))) :expired))
 
 (defn query-expiry
   "[[expiry]] for the query string of a PUT."

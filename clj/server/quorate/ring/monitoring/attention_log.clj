@@ -2,6 +2,7 @@
   "Logs the queues and locks that need attention. A queue without workers, or a lock whose holder hangs, has no other
   process that could say so."
   (:require [clojure.tools.logging :as log]
+            [quorate.common.controls :as controls]
             [quorate.impl.futures :refer [daemon-threads]]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection])
@@ -40,7 +41,7 @@
   [kv logged]
   (let [found (findings kv)
         fresh (take lines-max (remove logged found))]
-    (run! #(log/warn %) fresh)
+    (run! #(log/warn (controls/safe-line %)) fresh)
     (into (set fresh) (filter logged) found)))
 
 (defn start

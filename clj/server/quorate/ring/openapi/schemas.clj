@@ -87,7 +87,7 @@
   (let [line {:holders (arrays-of :Contender), :waiters (arrays-of :Contender)}]
     {:Contender   (object {:token natural}
                           {:server (doc string "http for a ticket."), :ttl natural, :note string, :note_edn string
-                           :undecodable string
+                           :undecodable string, :holder (doc string "For a ticket, its client's token and address.")
                            :since  (doc timestamp "When it got the lock or began to wait, on its own server's clock.")})
      :Lock        (object line capped)
      :LockSummary (doc (object (merge line writable {:name string, :waiting natural}) capped)

@@ -4,6 +4,7 @@
   (:require [quorate.ring.standalone.log-factory :as log-factory] ; first: the others load tools.logging
             [clojure.java.io :as io]
             [clojure.string :as str]
+            [quorate.common.controls :as controls]
             [quorate.common.text :as text]
             [quorate.impl.audit :as audit]
             [quorate.impl.log-queue :as log-queue]
@@ -35,8 +36,8 @@
                 (ZonedDateTime/ofInstant (.getInstant record) (ZoneId/systemDefault))
                 (.getName ^Level (.getLevel record))
                 (.getLoggerName record)
-                (.formatMessage ^Formatter this record)
-                (or (trace (.getThrown record)) "")))))
+                (controls/safe-line (.formatMessage ^Formatter this record))
+                (controls/safe-lines (trace (.getThrown record)))))))
 
 (defn- plain [^ConsoleHandler handler]
   (doto handler

@@ -36,11 +36,12 @@
 
 (defn enqueue!
   "Joins the wait queue. Returns a future of the lease. Idempotent if the caller chooses the `:id`, a random UUID."
-  [rt lock-name {:keys [id ttl-ms permits note]} timeout-ms]
+  [rt lock-name {:keys [id ttl-ms permits note holder]} timeout-ms]
   (let [lease {:name (keys/check-key lock-name), :id (or id (random-uuid))}
         k     (key-of lease)
         value (entries/stamped (System/currentTimeMillis)
                                (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms}
+                                               holder           (assoc :holder holder)
                                                (not= 1 permits) (assoc :permits permits))))]
     (futures/then (submit! rt [:absent k] [:put k value {:ttl-ms ttl-ms}] timeout-ms)
                   #(assoc lease :token (if (:succeeded? %) (:revision %) (:create-revision (:current %)))))))

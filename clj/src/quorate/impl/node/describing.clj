@@ -2,6 +2,7 @@
   "What a node tells its program about itself. That is more than it tells other servers and HTTP clients."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
+            [quorate.impl.engine :as engine]
             [quorate.impl.fluree.watches :as watches]
             [quorate.impl.node :as node]
             [quorate.impl.node.exceptions :as exceptions]
@@ -31,10 +32,15 @@
   [rt]
   (watches/shown! rt (node/raft-state rt)))
 
+(defn coded-events
+  "[[events]] with their keys still in hex, so that a front end can hide some."
+  [rt]
+  (codec/read-text (node/control (node/member rt "list a server's events") abi/op-explain (byte-array 0))))
+
 (defn events
   "See `quorate.raft/explain`."
   [rt]
-  (codec/read-text (node/control (node/member rt "list a server's events") abi/op-explain (byte-array 0))))
+  (mapv #(update % :text engine/naming-keys) (coded-events rt)))
 
 (defn summary
   "See `quorate.raft/summary`."

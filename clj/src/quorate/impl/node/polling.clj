@@ -127,7 +127,7 @@
 (defn engine-log! [level ^String target message]
   (log/log (str "quorate.engine." (.replace target "::" "."))
            (case (long level) 1 :error, 2 :warn, 3 :info, 4 :debug, :trace)
-           nil message))
+           nil (engine/naming-keys message)))
 
 (defn- log-waiting-lines! []
   (let [records (engine/take-log-lines)]
