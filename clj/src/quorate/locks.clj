@@ -1,19 +1,20 @@
 (ns quorate.locks
   "Distributed locks, semaphores and leader election, with fencing tokens.
 
-  **Locks are advisory unless you check the fencing token.** A process can lose a lock at any time, for example during
-  a long pause. Pass `:while grant` to `quorate.kv` writes, and the cluster rejects them with `:locks/lost` once the
-  lock is lost. Give external systems `(:token grant)`, which increases with each holder, and have them reject tokens
-  lower than the highest they have seen.
+  A process can lose a lock at any time, for example during a long pause. The cluster then rejects the writes that the
+  lock fences with `:locks/lost`: those of a thread that holds a [[lock]] or runs the function of [[lead!]], and those
+  with `:while grant`. Give external systems `(:token grant)`, which increases with each holder, and have them reject
+  tokens lower than the highest they have seen.
 
       (require '[quorate.locks :as l])
-      (with-open [grant (l/acquire!! store :nightly {:timeout-ms 5000})]
-        (kv/put!! store :last-run (str (java.time.Instant/now)) {:while grant}))
+      (let [lock (l/lock store :nightly)]
+        (.lock lock)
+        (try (kv/put!! store :last-run (str (java.time.Instant/now)))
+             (finally (.unlock lock))))
 
-  A lock is owned by the process, not by a thread. It is released immediately when the process closes its store or
-  restarts, and after a crash once its session times out (see `docs/locks.md`). It survives GC pauses of up to 30
-  seconds. Configure these times with `:session-ms` and `:pause-ms`. A lost lock is logged, and reported to `:error-fn`
-  with `:where :lock-lost`.
+  A lock is released immediately when its process closes its store or restarts, and after a crash once its session
+  times out (see `docs/locks.md`). It survives GC pauses of up to 30 seconds. Configure these times with `:session-ms`
+  and `:pause-ms`. A lost lock is logged, and reported to `:error-fn` with `:where :lock-lost`.
 
   `store` is a `quorate.kv` store, and a lock's `name` can be any key. Failures are ex-infos with `:error`; see
   `quorate.kv`."
@@ -36,16 +37,17 @@
 
 (defn acquire!
   "Acquires the fair (FIFO) lock `name`. Returns a CompletableFuture of a Closeable grant, whose `:token` is the
-  fencing token. `opts`:
+  fencing token. It belongs to no thread, so pass it to each write as `:while`. `opts`:
 
       :timeout-ms n   how long to wait (the node's :default-command-timeout); 0 yields nil if the lock is taken,
                       and Long/MAX_VALUE waits indefinitely
-      :permits n      makes it a semaphore with n holders (1); all callers must use the same number
+      :permits n      makes it a semaphore with n holders (1); the smallest number among a caller and those ahead of
+                      it applies
       :note x         any value, visible to others through [[leader]] and [[info]]
       :on-lost f      called once with the grant if the lock is lost before it is released
 
   Fails with ex-info `:locks/timeout`, or `:raft/shutdown` if the store is closed. A timeout, cancelling the future, or
-  interrupting a thread blocked on it removes the caller from the wait queue. Not reentrant; see [[fenced-lock]].
+  interrupting a thread blocked on it removes the caller from the wait queue. Not reentrant; see [[lock]].
 
   A timed `deref` or `get` does not end the wait. If the future is then dropped unread, its claim is released with a
   warning once it has been garbage collected."
@@ -61,8 +63,8 @@
 
 (defn held?
   "True if this process is certain that it still holds `grant`. The check is conservative: it also turns false if the
-  cluster has been unreachable for the session timeout. Once false, it stays false. Given a [[fenced-lock]] or [[lock]],
-  tests the current thread's grant."
+  cluster has been unreachable for the session timeout. Once false, it stays false. Given a [[lock]], tests
+  the current thread's grant."
   [grant]
   (if (java-lock/lock? grant) (java-lock/held? grant) (grant/held? grant)))
 
@@ -76,7 +78,7 @@
   "Leader election. Campaigns for the role `name` until the result or the store is closed, calling `(f grant)` on a
   dedicated thread whenever this process is elected. The thread is interrupted if leadership is lost. When `f` returns
   or throws, the next candidate takes over and this process campaigns again after a second. Exceptions go to
-  `:error-fn`.
+  `:error-fn`. The thread's writes are fenced and awaited as under a [[lock]].
 
   `opts`: `:note`, any value, visible through [[leader]]. Closing the result interrupts `f` and waits for it to
   return."
@@ -120,30 +122,28 @@
 
 (defn lock
   "Returns the lock `name` as a java.util.concurrent.locks.Lock, which is owned by a thread and reentrant. All Locks for
-  the same store and name share their hold count. Re-entering a lock that has been lost throws ex-info `:locks/lost`,
-  but `unlock` returns normally; prefer [[fenced-lock]], where it throws.
+  the same store and name share their hold count.
+
+  While a thread holds it, its writes and transactions on `store` are fenced: after a loss, they fail with ex-info
+  `:locks/lost`. So do re-entering and every `unlock`, which still counts as one. The last `unlock` waits for the writes
+  that the thread began under the lock, and throws a failure that the program has not asked for. It then waits up to a
+  second for the release to commit.
 
   `tryLock` acquires a free lock however short its timeout, waiting up to the node's command timeout for the cluster to
-  respond. It returns false once its timeout has passed and there has been no leader for two seconds. `unlock` waits up
-  to a second for the release to commit. Conditions are not supported."
+  respond. It returns false once its timeout has passed and there has been no leader for two seconds. Conditions are not
+  supported."
   ^java.util.concurrent.locks.Lock [store name]
   (node/store-runtime store)
-  (java-lock/java-lock store name false))
+  (java-lock/java-lock store name))
 
 (defn fenced-lock
-  "Like [[lock]], but after a loss every `unlock` throws ex-info `:locks/lost`, and still counts as an unlock. Fence
-  writes with [[current-grant]]:
-
-      (.lock lock)
-      (try (kv/put!! store :balance 10 {:while (l/current-grant lock)})
-           (finally (.unlock lock)))"
+  "The same as [[lock]]."
   ^java.util.concurrent.locks.Lock [store name]
-  (node/store-runtime store)
-  (java-lock/java-lock store name true))
+  (lock store name))
 
 (defn current-grant
-  "Returns the grant under which this thread holds `lock`, a [[fenced-lock]] or [[lock]]. Pass it as `:while`, or its
-  `:token` to other systems; release it only with `unlock`. Throws IllegalMonitorStateException if the thread has not
+  "Returns the grant under which this thread holds the [[lock]] `lock`. Other threads can pass it as `:while`, and other
+  systems check its `:token`; release it only with `unlock`. Throws IllegalMonitorStateException if the thread has not
   locked it, and ex-info `:locks/lost` if [[held?]] is false."
   [lock]
   (java-lock/current-grant lock))

@@ -22,7 +22,7 @@
 
   Writes that concern a single job or entry can be used in transactions, where they return nil and see the
   transaction's earlier writes. Those with options also take `:timeout-ms`, and `:while grant`, which fences the write
-  with a lock from `quorate.locks` and fails with `:locks/lost`.
+  with a grant from `quorate.locks` and fails with `:locks/lost`. A Lock that the thread holds fences them too.
 
   **A reader** has its own durable offset in a log, from which any process can resume.
 
@@ -32,6 +32,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.kv.fence :as fence]
             [quorate.impl.logs.log :as log]
             [quorate.impl.logs.reader :as reader]
             [quorate.impl.node :as node]
@@ -46,7 +47,8 @@
             [quorate.impl.queues.schedules :as schedules]
             [quorate.impl.queues.storage.catalog :as catalog]
             [quorate.impl.queues.storage.layout :as layout]
-            [quorate.impl.queues.workers :as workers]))
+            [quorate.impl.queues.workers :as workers]
+            [quorate.impl.threads.scopes :refer [begun!]]))
 
 (set! *warn-on-reflection* true)
 
@@ -94,6 +96,14 @@
   `(do (transaction/check-outside ~what)
        (deref ~call)))
 
+(defn- fenced
+  "`opts` for a write to the queue, log or job `x`, with the locks of this thread."
+  [{:keys [inside]} opts]
+  (fence/with-holds (:rt (:queue inside inside)) opts))
+
+(defn- settle! [job action opts]
+  (begun! (job/settle! job action (fenced job opts))))
+
 (def ^:private write-options #{:timeout-ms :while})
 (def ^:private put-options (conj write-options :delay-ms :at :id :replace? :successor? :key))
 (def ^:private work-options
@@ -138,7 +148,8 @@
 
       :delay-ms n     delays delivery; time without a leader does not count
       :at t           delays delivery until a wall-clock time: an Instant, Date, ZonedDateTime or OffsetDateTime
-      :id k           a deduplication key: the put is idempotent while a job with this id exists
+      :id k           a deduplication key: the put is idempotent while a job with this id exists. Like :key, it is
+                      ignored if nil, and refused if it is the empty string
       :replace? b     replaces the job with this :id instead, unless a consumer holds it
       :successor? b   like :replace?, but if the job is held, `x` is kept as its one successor and enqueued when that
                       job is acknowledged or dead-lettered
@@ -152,7 +163,7 @@
   ([queue x] (put! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `put! put-options opts)]
-     (queue/enqueue! (inside queue opts) x opts :id))))
+     (begun! (queue/enqueue! (inside queue opts) x (fenced queue opts) :id)))))
 
 (defn put!!
   "Blocking [[put!]]: returns the id or throws."
@@ -164,7 +175,7 @@
   ([queue x] (offer! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `offer! put-options opts)]
-     (queue/enqueue! (inside queue opts) x opts identity))))
+     (begun! (queue/enqueue! (inside queue opts) x (fenced queue opts) identity)))))
 
 (defn offer!!
   "Blocking [[offer!]]: returns `{:id :status}` or throws."
@@ -211,10 +222,15 @@
   "Acknowledges (acks) and removes `job`. Returns a CompletableFuture of true. Fails with ex-info `:queues/lost` if
   this process no longer holds the job; it may then have been redelivered, and an enclosing transaction writes
   nothing. After a timeout, call it again, or close the job to keep trying in the background. `opts`: `:while` and
-  `:timeout-ms`."
+  `:timeout-ms`.
+
+  In a handler of [[work!]], it first waits for the writes that the handler has begun, and throws if one has failed
+  unnoticed."
   ([job] (done! job nil))
   ([job opts]
-   (job/settle! (a-job job) job/done (options/check! `done! write-options opts))))
+   (let [opts (options/check! `done! write-options opts)]
+     (job/check-writes! (a-job job))
+     (settle! job job/done opts))))
 
 (defn done!!
   "Blocking [[done!]]: returns true or throws."
@@ -229,7 +245,7 @@
   ([job opts]
    (let [opts (options/check! `retry! (conj write-options :delay-ms :reason) {:reason ["any value" any?]} opts)
          why  (:reason opts "A retry was requested after the last attempt.")]
-     (job/settle! (a-job job) (job/retry job (:delay-ms opts) why) opts))))
+     (settle! (a-job job) (job/retry job (:delay-ms opts) why) opts))))
 
 (defn retry!!
   "Blocking [[retry!]]: returns true or throws."
@@ -241,7 +257,7 @@
   be any value, or an exception, which is stored as its class name and message. Otherwise like [[done!]]."
   ([job reason] (dead! job reason nil))
   ([job reason opts]
-   (job/settle! (a-job job) (job/dead job reason) (options/check! `dead! write-options opts))))
+   (settle! (a-job job) (job/dead job reason) (options/check! `dead! write-options opts))))
 
 (defn dead!!
   "Blocking [[dead!]]: returns true or throws."
@@ -255,7 +271,7 @@
   ([job opts]
    (let [opts (options/check! `release! (conj write-options :delay-ms :at) opts)
          due  (queue/postponement opts)]
-     (job/settle! (a-job job) (merge job/release due) opts))))
+     (settle! (a-job job) (merge job/release due) opts))))
 
 (defn release!!
   "Blocking [[release!]]: returns true or throws."
@@ -271,9 +287,9 @@
     (reader/held? (expect "a job or reader" reader/reader? job-or-reader))))
 
 (defn work!
-  "Starts worker threads that call `(f job)` for each job. When `f` returns, the job is acknowledged unless `f` has
-  already finished it; the acknowledgement outlasts an outage. If `f` throws, the exception goes to `:error-fn` and the
-  job is retried (see [[retry!]]), and eventually dead-lettered with the exception as its reason. `opts`:
+  "Starts worker threads that call `(f job)` for each job. When its work is done, the job is acknowledged unless `f`
+  has already finished it; the acknowledgement outlasts an outage. If the work fails, the exception goes to `:error-fn`
+  and the job is retried (see [[retry!]]), and eventually dead-lettered with the exception as its reason. `opts`:
 
       :threads n          the number of workers (1)
       :within-ms n        a visibility timeout, after which the job is retried with backoff
@@ -289,8 +305,9 @@
       :on-drained f       implies :detach-on-close?; `(f)` is called once the handlers have ended after closing, or
                           two seconds after the grace period
 
-  `f` must wait for its work. A future that it returns is not awaited: if a `CompletionStage` then fails, that is
-  reported, but the job is not retried. For any other unfinished future or a channel, the workers warn once.
+  The work includes a future, promise, channel or lazy sequence that `f` returns; a channel fails by delivering an
+  exception. It also includes the writes that `f` began on its thread: one that fails, unless the program has asked for
+  that failure, fails the job.
 
   A warning is logged for a job that has run for five minutes without :within-ms, and for a run of more than ten seconds
   that makes its schedule skip a tick.
@@ -329,7 +346,7 @@
   Returns a CompletableFuture of true."
   [queue]
   (transaction/check-outside "q/pause!")
-  (queue/pause! (inside queue)))
+  (begun! (queue/pause! (inside queue))))
 
 (defn pause!!
   "Blocking [[pause!]]: returns true or throws."
@@ -340,7 +357,7 @@
   "Ends a [[pause!]], if there is one, and wakes the waiting consumers. Returns a CompletableFuture of true."
   [queue]
   (transaction/check-outside "q/resume!")
-  (queue/resume! (inside queue)))
+  (begun! (queue/resume! (inside queue))))
 
 (defn resume!!
   "Blocking [[resume!]]: returns true or throws."
@@ -382,7 +399,7 @@
   ([queue id] (cancel! queue id nil))
   ([queue id opts]
    (let [opts (options/check! `cancel! write-options opts)]
-     (queue/cancel! (inside queue opts) id opts))))
+     (begun! (queue/cancel! (inside queue opts) id (fenced queue opts))))))
 
 (defn cancel!!
   "Blocking [[cancel!]]: returns a boolean or throws."
@@ -394,7 +411,7 @@
   false if the job is missing or held. `opts` may also have `:while` and `:timeout-ms`."
   [queue id opts]
   (let [opts (options/check! `reschedule! (conj write-options :delay-ms :at) opts)]
-    (queue/reschedule! (inside queue opts) id opts)))
+    (begun! (queue/reschedule! (inside queue opts) id (fenced queue opts)))))
 
 (defn reschedule!!
   "Blocking [[reschedule!]]: returns a boolean or throws."
@@ -408,7 +425,7 @@
   ([queue opts]
    (transaction/check-outside "q/purge!")
    (let [opts (options/check! `purge! write-options opts)]
-     (queue/purge! (inside queue opts) opts))))
+     (begun! (queue/purge! (inside queue opts) (fenced queue opts))))))
 
 (defn purge!!
   "Blocking [[purge!]]: returns the number of jobs or throws."
@@ -438,8 +455,10 @@
   ([queue] (retry-dead! queue {}))
   ([queue id-or-opts]
    (transaction/check-outside "q/retry-dead!")
-   (dead-letters/retry! (inside queue) (letter-options `retry-dead! #{:id :from :unverified?} queue
-                                                       (if (map? id-or-opts) id-or-opts {:id id-or-opts})))))
+   (->> (if (map? id-or-opts) id-or-opts {:id id-or-opts})
+        (letter-options `retry-dead! #{:id :from :unverified?} queue)
+        (dead-letters/retry! (inside queue))
+        begun!)))
 
 (defn retry-dead!!
   "Blocking [[retry-dead!]]: returns the number of letters or throws."
@@ -452,7 +471,7 @@
   ([queue] (purge-dead! queue nil))
   ([queue opts]
    (transaction/check-outside "q/purge-dead!")
-   (dead-letters/purge! (inside queue) (letter-options `purge-dead! #{:from} queue opts))))
+   (begun! (dead-letters/purge! (inside queue) (letter-options `purge-dead! #{:from} queue opts)))))
 
 (defn purge-dead!!
   "Blocking [[purge-dead!]]: returns the number of letters or throws."
@@ -472,7 +491,8 @@
       :zone z                  its time zone, a ZoneId or a name (UTC)
       :skip-if-unfinished? b   skips a tick while the schedule's previous job is still in the queue"
   [queue id x opts]
-  (schedules/schedule! (a-queue queue) id x opts))
+  (let [opts (options/check! `schedule! (conj write-options :every-ms :start-at :cron :zone :skip-if-unfinished?) opts)]
+    (begun! (schedules/schedule! (a-queue queue) id x (fenced queue opts)))))
 
 (defn schedule!!
   "Blocking [[schedule!]]: returns the next tick or throws."
@@ -485,7 +505,7 @@
   there is no such schedule. `opts`: `:while` and `:timeout-ms`."
   ([queue id] (run-schedule! queue id nil))
   ([queue id opts]
-   (schedules/run! (a-queue queue) id (options/check! `run-schedule! write-options opts))))
+   (begun! (schedules/run! (a-queue queue) id (fenced queue (options/check! `run-schedule! write-options opts))))))
 
 (defn run-schedule!!
   "Blocking [[run-schedule!]]: returns the id or nil, or throws."
@@ -495,7 +515,7 @@
 (defn unschedule!
   "Deletes the recurring job `id`; jobs already enqueued remain. Returns a CompletableFuture of whether it existed."
   [queue id]
-  (schedules/unschedule! (a-queue queue) id))
+  (begun! (schedules/unschedule! (a-queue queue) id (fenced queue nil))))
 
 (defn unschedule!!
   "Blocking [[unschedule!]]: returns a boolean or throws."
@@ -545,7 +565,7 @@
   ([log x] (append! log x nil))
   ([log x opts]
    (let [opts (options/check! `append! write-options opts)]
-     (log/append! (a-log log) x (timeout log opts) opts))))
+     (begun! (log/append! (a-log log) x (timeout log opts) (fenced log opts))))))
 
 (defn append!!
   "Blocking [[append!]]: returns the offset or throws."
@@ -558,19 +578,22 @@
 
       :from x           where a new reader starts: :start (the default), :now or an offset
       :auto-commit? b   if false, only [[seen!]] commits, and every traversal starts after the last [[seen!]] (true)
-      :strict? b        keeps auto-commit from covering unprocessed entries; see below. Unset, it only warns
+      :strict? b        if false, a new seq or iterator consumes the entry at which the last one stopped (true)
       :offsets? b       delivers `{:value x :offset n}` instead of x; see [[seen!]] (false)
       :on-lost f        called with the reader if it loses ownership or is deleted
 
   Reducing or iterating blocks for new entries until the reader or the store is closed. Not thread-safe. An entry is
   consumed when the reducing function returns; if that throws, or the entry cannot be decoded, it is redelivered until
   you [[skip!]] it, with a warning at the third failure. A seq or iterator cannot see exceptions, so there an entry is
-  consumed when the next is requested: with `:strict? true`, only by the same seq or iterator. Consumed entries are
-  committed every 100 ms and on close.
+  consumed when the same seq or iterator is asked for the next; to step with `first`, call [[seen!]] after each.
+  Consumed entries are committed every 100 ms and on close.
 
-  `sequence` with a transducer, `iterator-seq` and a seq of an `eduction` read 32 elements ahead. With those, turn off
-  auto-commit and pass [[seen!]] the entry, or commits will cover entries that you have not processed. A strict reader
-  with auto-commit refuses them with ex-info `:raft/invalid`.
+  Consuming an entry, and [[seen!]], first wait for the writes that the reading thread has begun, and throw a failure
+  that the program has not asked for. `run!` also waits for what its function returns, as [[work!]] does.
+
+  `sequence` with a transducer, `iterator-seq` and a seq of an `eduction` read 32 elements ahead, so a strict reader
+  with auto-commit refuses them with ex-info `:raft/invalid`. With those, `pmap` and the like, turn off auto-commit and
+  pass [[seen!]] the entry.
 
   A reader that loses ownership stops delivering and stands by; without auto-commit, it first throws ex-info
   `:queues/lost` once. It always throws that after [[forget!]] or [[delete!]].
@@ -618,7 +641,7 @@
   "Deletes the reader `name`, so that it no longer holds up appends or retention. Returns a CompletableFuture of
   whether it existed."
   [log name]
-  (log/forget! (a-log log) name))
+  (begun! (log/forget! (a-log log) name)))
 
 (defn forget!!
   "Blocking [[forget!]]: returns a boolean or throws."
@@ -658,12 +681,12 @@
   `:paused?` does. Returns a CompletableFuture of the new [[options]]."
   [queue-or-log opts]
   (transaction/check-outside "q/configure!")
-  (if (log/log? queue-or-log)
-    (log/configure! queue-or-log opts)
-    (->> opts
-         (settings/check-changes! `configure! (conj queue-options :paused?) queue-amounts)
-         (catalog/with-resets :queue)
-         (queue/configure! (inside queue-or-log)))))
+  (begun! (if (log/log? queue-or-log)
+            (log/configure! queue-or-log opts)
+            (->> opts
+                 (settings/check-changes! `configure! (conj queue-options :paused?) queue-amounts)
+                 (catalog/with-resets :queue)
+                 (queue/configure! (inside queue-or-log))))))
 
 (defn configure!!
   "Blocking [[configure!]]: returns the options or throws."
@@ -677,9 +700,9 @@
   queues' letters is kept, and loses only this queue's."
   [queue-or-log]
   (transaction/check-outside "q/delete!")
-  (if (log/log? queue-or-log)
-    (log/delete! queue-or-log)
-    (queue/delete! (inside queue-or-log))))
+  (begun! (if (log/log? queue-or-log)
+            (log/delete! queue-or-log)
+            (queue/delete! (inside queue-or-log)))))
 
 (defn delete!!
   "Blocking [[delete!]]: returns a boolean or throws."

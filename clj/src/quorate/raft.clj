@@ -80,7 +80,8 @@
             [quorate.impl.optional :refer [deferred]]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.starting :as starting])
+            [quorate.impl.starting :as starting]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (clojure.lang AFn IBlockingDeref IFn IRef)
            (java.io Closeable)
            (quorate.impl Running)))
@@ -294,7 +295,7 @@
   (^java.util.concurrent.CompletableFuture [node entry opts]
    (let [rt   (runtime node)
          opts (options/check! `submit #{:timeout-ms :id} opts)]
-     (submissions/submit! rt entry (:id opts) (node/timeout-of rt opts) ->RaftCommand))))
+     (scopes/begun! (submissions/submit! rt entry (:id opts) (node/timeout-of rt opts) ->RaftCommand)))))
 
 (defn submit!!
   "[[submit]], and waits: returns the result, or throws."

@@ -101,7 +101,7 @@
                     (.unlock lock))))))
 
 ;; Regression: nothing told the holder of a Lock that it was lost.
-(deftest a-loss-is-reported-once-and-only-a-fenced-lock-throws
+(deftest a-loss-is-reported-once-and-every-unlock-throws
   (each-store "lost"
               (fn [store _ id]
                 (logged/with-warnings
@@ -113,7 +113,7 @@
                       (is (false? (l/held? lock)))
                       (is (= :locks/lost (error-of (.lock lock)) (error-of (.tryLock lock))
                              (error-of (l/current-grant lock)) (error-of (.unlock lock))))
-                      (is (nil? (.unlock (l/lock store id))))
+                      (is (= :locks/lost (error-of (.unlock (l/lock store id)))))
                       (is (= :locks/lost (error-of (.unlock lock))))
                       (is (thrown? IllegalMonitorStateException (.unlock lock)))
                       (doto lock .lock .unlock)
@@ -130,6 +130,21 @@
                     (revoke! id)
                     (is (= :locks/lost (error-of (.unlock lock)))))
                   (is (eventually #(= 1 (count (losses id)))))))))
+
+;; Regression: a caller that named two permits got a plain lock that was held.
+(deftest a-caller-is-admitted-within-the-smallest-permits-ahead-of-it
+  (each-store "permits"
+              (fn [store _ id]
+                (logged/with-warnings
+                  (fn [logged]
+                    (let [plain (l/acquire!! (leader) id)
+                          _     (is (nil? (l/acquire!! store id {:permits 2, :timeout-ms 0})))
+                          later (mapv (fn [_] (l/acquire! store id {:permits 2})) [1 2])]
+                      (is (eventually #(= {:holders 1, :waiters 2} (update-vals (l/info store id) count))))
+                      (is (not-any? future-done? later))
+                      (l/release! plain)
+                      (is (every? l/held? (mapv deref later)))
+                      (is (eventually (fn [] (= 1 (count (filter #(re-find #"with 2 permits" %) @logged))))))))))))
 
 (deftest a-thread-that-ends-without-unlocking-is-named
   (logged/with-warnings
@@ -180,7 +195,7 @@
         (doseq [[kind store] stores]
           (is (eventually #(nil? (:leader (raft/status store)))))
           (with-redefs [outage/brief-ms patience-ms]
-            (is (< (long (ms-of #(.unlock (l/lock store (str kind "-unlocked"))))) 30000))))
+            (is (< (long (ms-of #(error-of (.unlock (l/lock store (str kind "-unlocked")))))) 30000))))
         (is (= [false false] (mapv #(deref % 30000 :blocked) early))))
       (each! (fn [kind]
                (let [store  (stores kind)

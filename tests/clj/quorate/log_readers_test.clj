@@ -71,7 +71,7 @@
 
 (deftest seqs-and-iterators-consume-an-entry-when-the-next-is-requested
   (let [log (log-of (range 20))]
-    (with-open [r (q/reader log :r)]
+    (with-open [r (q/reader log :r {:strict? false})]
       (is (= [0 1 [2 3] 4] [(first r) (first r) (vec (take 2 r)) (.next (.iterator ^Iterable r))])))
     (with-open [r (q/reader log :r)]
       (let [entries (.iterator ^Iterable r)]

@@ -1,7 +1,6 @@
 (ns quorate.log-traversal-test
   "Traversals of a log in which auto-commit cannot see what was processed."
   (:require [clojure.test :refer [deftest is use-fixtures]]
-            [clojure.tools.logging.test :as log-test]
             [quorate.clusters :refer [error-of]]
             [quorate.data :as d]
             [quorate.queues :as q]
@@ -22,24 +21,20 @@
 (def ^:private chunked
   [#(first (sequence (map inc) %)) #(first (eduction (map inc) %)) #(first (iterator-seq (.iterator ^Iterable %)))])
 
-(deftest a-strict-reader-redelivers-the-entry-at-which-doseq-threw
-  (with-open [r (reader {:strict? true})]
+(deftest a-reader-redelivers-the-entry-at-which-doseq-threw
+  (with-open [r (reader nil)]
     (is (= [2 2 true 3] [(fail-at-2 r) (fail-at-2 r) (q/skip!! r) (fail-at-2 r)]))
     (is (= [[3 4] 5 true 6] [(into [] (take 2) r) (first r) (q/seen!! r) (first r)]))
     (is (= [[6] [7]] (d/dosync (store) [(into [] (take 1) r) (into [] (take 1) r)])))
     (is (= 8 (first r)))))
 
-(deftest a-strict-reader-refuses-to-commit-a-read-ahead
-  (with-open [r (reader {:strict? true})]
+(deftest a-reader-refuses-to-commit-a-read-ahead
+  (with-open [r (reader nil)]
     (is (= (repeat 3 :raft/invalid) (mapv #(error-of (% r)) chunked)))
     (is (.hasNext (.iterator ^Iterable r)))
     (is (= [1] (into [] (take 1) (eduction (map inc) r))))))
 
-(deftest other-readers-advance-as-in-0-3-0-and-warn-once
-  (doseq [[opts warnings] [[nil 1] [{:strict? false} 0]]]
-    (with-open [r (reader opts)]
-      (log-test/with-log
-        (is (= [2 3 4] [(fail-at-2 r) (first r) (first r)]))
-        (run! #(% r) chunked)
-        (doseq [pattern [#"even if handling it failed" #"is read ahead"]]
-          (is (= warnings (count (filter #(re-find pattern (:message %)) (log-test/the-log))))))))))
+(deftest a-reader-that-is-not-strict-advances-with-each-seq
+  (with-open [r (reader {:strict? false})]
+    (is (= [2 3 4] [(fail-at-2 r) (first r) (first r)]))
+    (is (= [nil nil nil] (mapv #(error-of (% r)) chunked)))))

@@ -1,8 +1,8 @@
 package quorate.java;
 
 /**
- * A callback that may throw any exception and may be interrupted. It has no result: if a lambda's expression is a
- * future, nothing waits for it or sees it fail, unless the lambda calls {@code get}.
+ * A callback that may throw any exception and may be interrupted. It has no result, so Java discards a future that
+ * a lambda returns; see {@link AsyncAction}.
  *
  * @param <A> the argument type
  */

@@ -15,6 +15,7 @@ import java.util.Iterator;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.Callable;
@@ -23,8 +24,11 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentMap;
 import java.util.concurrent.ExecutionException;
+import java.util.function.BiFunction;
 import java.util.function.Function;
+import quorate.impl.Answer;
 import quorate.impl.Claim;
+import quorate.impl.Scope;
 import quorate.impl.Vars;
 
 /** The bridge from the Java API to Clojure. */
@@ -174,6 +178,18 @@ final class Clj {
         });
     }
 
+    /** Like {@link #action}. The function returns the stage, for which a worker waits. */
+    static <A> IFn asyncAction(Function<Object, A> convert, AsyncAction<A> action) {
+        return fn(argument -> {
+            try {
+                return Objects.requireNonNull(
+                        action.run(convert.apply(argument)), "The worker returned null; return a CompletionStage.");
+            } catch (Exception e) {
+                throw Util.sneakyThrow(e);
+            }
+        });
+    }
+
     /** Calls Clojure, translating Quorate's errors and interrupts to {@link QuorateException}. */
     static <T> T call(Callable<T> call) {
         try {
@@ -199,8 +215,16 @@ final class Clj {
             if (failure.reason() == QuorateException.Reason.INVALID || Transactions.running()) {
                 throw failure;
             }
-            return CompletableFuture.failedFuture(failure);
+            Answer refused = new Answer();
+            refused.completeExceptionally(failure);
+            return Scope.note(refused);
         }
+    }
+
+    /** For a stage that has handled some failures of a write: the others still count; see {@link Scope}. */
+    @SuppressWarnings("unchecked")
+    static <T> CompletableFuture<T> noted(CompletableFuture<T> stage) {
+        return (CompletableFuture<?>) stage instanceof Answer own ? (CompletableFuture<T>) Scope.note(own) : stage;
     }
 
     private static QuorateException failure(Throwable failure) {
@@ -213,19 +237,22 @@ final class Clj {
      */
     @SuppressWarnings("unchecked")
     static <A, T> CompletableFuture<T> then(Callable<Object> answer, Function<A, T> convert) {
-        CompletableFuture<A> future = (CompletableFuture<A>) asked(answer);
-        return future == null
-                ? CompletableFuture.completedFuture(null)
-                : future.handle((value, failure) -> {
-                    if (failure != null) {
-                        throw failure(failure);
-                    }
-                    try {
-                        return convert.apply(value);
-                    } catch (Exception unreadable) {
-                        throw failure(unreadable);
-                    }
-                });
+        CompletableFuture<?> future = asked(answer);
+        BiFunction<Object, Throwable, T> translate = (value, failure) -> {
+            if (failure != null) {
+                throw failure(failure);
+            }
+            try {
+                return convert.apply((A) value);
+            } catch (Exception unreadable) {
+                throw failure(unreadable);
+            }
+        };
+        return switch (future) {
+            case null -> CompletableFuture.completedFuture(null);
+            case Answer own -> own.translated(translate);
+            default -> future.handle(translate);
+        };
     }
 
     /**

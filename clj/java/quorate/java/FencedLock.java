@@ -12,15 +12,15 @@ import java.util.concurrent.locks.Lock;
  * long fence = lock.lockAndGetFence();
  * try {
  *     bank.pay(salaries, fence);
- *     store.put("paid", month, PutOption.whileHeld(lock.getGrant())).join();
+ *     store.put("paid", month).join();
  * } finally {
  *     lock.unlock();
  * }
  * }</pre>
  *
- * <p>A process can lose a lock at any time, for example during a long pause. From then on, locking it again, asking for
- * its token or grant, and unlocking it fail with {@link QuorateException.Reason#LOST}, until the thread has unlocked it
- * as often as it locked it. Conditions are not supported.
+ * <p>A process can lose a lock at any time, for example during a long pause. From then on, the thread's writes to the
+ * lock's store fail with {@link QuorateException.Reason#LOST}. So do locking it again, asking for its token or grant,
+ * and unlocking it, until the thread has unlocked it as often as it locked it. Conditions are not supported.
  */
 public interface FencedLock extends Lock {
     /** What {@link #tryLockAndGetFence} returns if it did not get the lock. Every fencing token is greater. */
@@ -51,12 +51,13 @@ public interface FencedLock extends Lock {
     long tryLockAndGetFence(long time, TimeUnit unit) throws InterruptedException;
 
     /**
-     * Undoes one acquisition. The last one releases the lock and waits up to a second for the commit, unless the lock
-     * is lost or there is no leader.
+     * Undoes one acquisition. The last one waits for the writes that this thread began under the lock, releases it,
+     * and waits up to a second for the commit, unless the lock is lost or there is no leader.
      *
      * @throws IllegalMonitorStateException if this thread has not locked it
      * @throws QuorateException with {@link QuorateException.Reason#LOST} if the lock may have had another holder in the
-     *     meantime, or {@link QuorateException.Reason#SHUTDOWN} if the store is closed. The call still counts
+     *     meantime, or {@link QuorateException.Reason#SHUTDOWN} if the store is closed; or with the failure of such a
+     *     write, if the program has not asked for it. The call still counts
      */
     @Override
     void unlock();
@@ -71,7 +72,7 @@ public interface FencedLock extends Lock {
     long getFence();
 
     /**
-     * Returns this thread's grant, which fences writes and transactions on any thread. Do not close it; call
+     * Returns this thread's grant, which fences the writes and transactions of other threads. Do not close it; call
      * {@link #unlock}.
      *
      * @return the argument for {@link PutOption#whileHeld} or {@link Txn#whileHeld}

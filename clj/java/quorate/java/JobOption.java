@@ -23,7 +23,7 @@ public final class JobOption extends Option {
     /**
      * Sets the job's id, which makes the put idempotent while a job with that id exists.
      *
-     * @param id any string
+     * @param id a put refuses an empty one
      * @return the option
      */
     public static JobOption id(String id) {
@@ -67,7 +67,7 @@ public final class JobOption extends Option {
      * across retries and crashes. Puts that wait for space in a full queue may be reordered, so wait for each put of a
      * key before sending the next.
      *
-     * @param key any string; EDN text in {@link KvStore#edn}
+     * @param key not empty; EDN text in {@link KvStore#edn}
      * @return the option
      */
     public static JobOption key(String key) {

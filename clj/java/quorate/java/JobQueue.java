@@ -187,13 +187,13 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Processes jobs in the background. A job is acknowledged when the worker returns. If the worker throws, the job is
-     * retried and eventually dead-lettered. A worker that loses its job is interrupted. For several queues, see
-     * {@link WorkerPool}.
+     * Processes jobs in the background. A job is acknowledged when the worker has returned, and the writes to Quorate
+     * that it began on its thread have ended. If the worker throws, or has not asked for the failure of such a write,
+     * the job is retried and eventually dead-lettered. A worker that loses its job is interrupted. For several queues,
+     * see {@link WorkerPool}.
      *
-     * <p><b>The worker must wait for its work.</b> {@code job -> client.sendAsync(job.value())} compiles, but Java
-     * discards the future: the job is acknowledged at once, and a failure is neither retried nor logged. Write
-     * {@code job -> client.sendAsync(job.value()).get()}. To finish jobs asynchronously, use {@link #take}.
+     * <p>Java discards any other future, as in {@code job -> client.sendAsync(job.value())}. Use {@link #workAsync}
+     * for such a worker.
      *
      * @param threads the number of concurrent jobs
      * @param worker processes a job; it may acknowledge the job itself inside {@link KvStore#atomically}
@@ -215,6 +215,20 @@ public final class JobQueue<T> {
     public Registration work(int threads, Action<Job<T>> worker, WorkOption... options) {
         Args.given(worker, "worker");
         return new Consumers(queue, null).work(threads, Clj.action(this::taken, worker), options);
+    }
+
+    /**
+     * Like {@link #work(int, Action, WorkOption...)}, but also waits for the stage that the worker returns, and retries
+     * the job if that fails. The stage is cancelled if the job is lost, or at the end of the grace period.
+     *
+     * @param threads the number of concurrent jobs
+     * @param worker starts processing a job
+     * @param options such as a time limit for each job, or the grace period for closing
+     * @return a handle that stops the workers; closing the store also does
+     */
+    public Registration workAsync(int threads, AsyncAction<Job<T>> worker, WorkOption... options) {
+        Args.given(worker, "worker");
+        return new Consumers(queue, null).work(threads, Clj.asyncAction(this::taken, worker), options);
     }
 
     /**

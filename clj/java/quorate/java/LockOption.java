@@ -23,7 +23,7 @@ public final class LockOption extends Option {
     /**
      * Turns the lock into a semaphore.
      *
-     * @param n the number of permits; must be the same in all processes
+     * @param n the number of permits; the smallest among a caller and those ahead of it applies
      * @return the option
      */
     public static LockOption permits(int n) {

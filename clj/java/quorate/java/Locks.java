@@ -8,7 +8,6 @@ import java.util.concurrent.locks.Lock;
 /** The functions of {@code quorate.locks}. */
 final class Locks {
     private static final IFn LOCK = Clj.function("quorate.locks", "lock");
-    private static final IFn FENCED_LOCK = Clj.function("quorate.locks", "fenced-lock");
     private static final IFn ACQUIRE = Clj.function("quorate.locks", "acquire!");
     private static final IFn LEAD = Clj.function("quorate.locks", "lead!");
     private static final IFn LEADER = Clj.function("quorate.locks", "leader");
@@ -16,11 +15,11 @@ final class Locks {
     private Locks() {}
 
     static Lock lock(Object store, Object name) {
-        return new ClusterLock((Lock) Clj.call(() -> LOCK.invoke(store, name)));
+        return fencedLock(store, name);
     }
 
     static FencedLock fencedLock(Object store, Object name) {
-        return new FencedClusterLock((Lock) Clj.call(() -> FENCED_LOCK.invoke(store, name)), store, name);
+        return new FencedClusterLock((Lock) Clj.call(() -> LOCK.invoke(store, name)), store, name);
     }
 
     static CompletableFuture<Grant> acquire(Object store, Object name, LockOption... options) {

@@ -19,6 +19,9 @@ import java.util.function.Supplier;
  * <p>The loop blocks for new entries until the reader or store is closed. Consumed entries are committed every 100 ms
  * and on close, so recent ones may be redelivered after a crash; see also {@link ReaderOption#manualCommit}.
  *
+ * <p>An entry is consumed or committed only after the writes to Quorate that the reading thread has begun. If one has
+ * failed, and the program has not asked for that failure, the reader throws it and redelivers the entry.
+ *
  * @param <T> the type of the entries
  */
 public final class LogReader<T> implements Iterable<T>, AutoCloseable {
@@ -102,9 +105,9 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
      * Iterates over unconsumed entries. If retention removed some, it fails once with
      * {@link QuorateException.Reason#TRIMMED} and then continues with the next.
      *
-     * <p>An iterator cannot see exceptions in the loop's body, so an entry counts as consumed when the next is
-     * requested, even by a new iterator. To retry failures, use {@link #forEach}, {@link ReaderOption#strict} or
-     * {@link ReaderOption#manualCommit}.
+     * <p>An iterator cannot see exceptions in the loop's body, so an entry counts as consumed when the same
+     * iterator is asked for the next. A new iterator begins with the entry at which the last one stopped, unless that
+     * was {@link #seen() seen} or {@link #skip skipped}.
      *
      * @return a blocking iterator
      */

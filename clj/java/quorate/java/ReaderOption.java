@@ -35,10 +35,9 @@ public final class ReaderOption extends Option {
     }
 
     /**
-     * Decides what happens to the entry at which a {@code for} loop threw or stopped. Without this option, the next
-     * loop consumes it, and the reader logs a warning once.
+     * Decides what happens to the entry at which a {@code for} loop threw or stopped. Readers are strict by default.
      *
-     * @param strict true to redeliver that entry unless it was committed or skipped, false to consume it silently
+     * @param strict true to redeliver that entry unless it was committed or skipped, false to consume it
      * @return the option
      */
     public static ReaderOption strict(boolean strict) {

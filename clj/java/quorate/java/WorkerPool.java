@@ -41,7 +41,7 @@ public final class WorkerPool {
      * @return a new description
      */
     public <T> WorkerPool add(JobQueue<T> queue, Action<Job<T>> worker) {
-        return with(queue, null, worker);
+        return with(queue, null, handler(queue, worker));
     }
 
     /**
@@ -55,16 +55,51 @@ public final class WorkerPool {
      * @return a new description
      */
     public <T> WorkerPool add(JobQueue<T> queue, int weight, Action<Job<T>> worker) {
-        return with(queue, Args.atLeast(1, weight, "weight"), worker);
+        return with(queue, Args.atLeast(1, weight, "weight"), handler(queue, worker));
     }
 
-    private <T> WorkerPool with(JobQueue<T> queue, Long weight, Action<Job<T>> worker) {
+    /**
+     * Like {@link #add(JobQueue, Action)}, for a worker as in {@link JobQueue#workAsync}.
+     *
+     * @param queue a queue that is not in the pool yet
+     * @param worker starts processing its jobs
+     * @param <T> the type of its jobs
+     * @return a new description
+     */
+    public <T> WorkerPool addAsync(JobQueue<T> queue, AsyncAction<Job<T>> worker) {
+        return with(queue, null, asyncHandler(queue, worker));
+    }
+
+    /**
+     * Like {@link #add(JobQueue, int, Action)}, for a worker as in {@link JobQueue#workAsync}.
+     *
+     * @param queue a queue that is not in the pool yet
+     * @param weight must be positive
+     * @param worker starts processing its jobs
+     * @param <T> the type of its jobs
+     * @return a new description
+     */
+    public <T> WorkerPool addAsync(JobQueue<T> queue, int weight, AsyncAction<Job<T>> worker) {
+        return with(queue, Args.atLeast(1, weight, "weight"), asyncHandler(queue, worker));
+    }
+
+    private static <T> IFn handler(JobQueue<T> queue, Action<Job<T>> worker) {
         Args.given(queue, "queue");
         Args.given(worker, "worker");
+        return Clj.action(queue::taken, worker);
+    }
+
+    private static <T> IFn asyncHandler(JobQueue<T> queue, AsyncAction<Job<T>> worker) {
+        Args.given(queue, "queue");
+        Args.given(worker, "worker");
+        return Clj.asyncAction(queue::taken, worker);
+    }
+
+    private WorkerPool with(JobQueue<?> queue, Long weight, IFn handler) {
         if (!sources.isEmpty() && (sources.getFirst().weight() == null) != (weight == null)) {
             throw QuorateException.invalid("Give a weight to all queues of a pool, or to none for strict order.");
         }
-        Source added = new Source(queue.inner(), weight, Clj.action(queue::taken, worker));
+        Source added = new Source(queue.inner(), weight, handler);
         return new WorkerPool(Stream.concat(sources.stream(), Stream.of(added)).toList());
     }
 

@@ -112,12 +112,8 @@
   (let [kept (kept holds reports)]
     (concat (for [hold (remove (lost-fn reports) (overtaken holds))]
               {:violation :loss-not-reported, :hold hold})
-            (for [{:keys [flavour unlock-error] :as hold} (overtaken holds)
-                  :when (and (#{:clojure-fenced :java-fenced} flavour) (not unlock-error))]
-              {:violation :fenced-unlock-ignored-a-loss, :hold hold})
-            (for [{:keys [flavour unlock-error] :as hold} holds
-                  :when (and (#{:clojure :java} flavour) unlock-error)]
-              {:violation :plain-unlock-threw, :hold hold})
+            (for [hold (overtaken holds) :when (not (:unlock-error hold))]
+              {:violation :unlock-ignored-a-loss, :hold hold})
             (for [[earlier later] (partition 2 1 kept)
                   :when (or (< (:acquired later) (:releasing earlier)) (<= (:token later) (:token earlier)))]
               {:violation :holders-out-of-order, :holds [earlier later]})

@@ -1,7 +1,6 @@
 (ns quorate.queues.tracing-test
   "The log and the dead letters tell what has happened to a job."
-  (:require [clojure.core.async :as async]
-            [clojure.edn :as edn]
+  (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
@@ -13,7 +12,7 @@
             [quorate.queues.support :as support :refer [awaited fresh listed]]
             [quorate.ring.api :as api])
   (:import (java.io IOException)
-           (java.util.concurrent CompletableFuture FutureTask)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -92,27 +91,6 @@
     (is (= [(str "/_queues/" (:name waiting) "/jobs") (str "/_queues/" (:name dead) "/dead")] (leaks admin)))
     (doseq [grants [{:metrics true} {:produce_queues names} {:consume_queues ["another"]}]]
       (is (empty? (leaks (api/with-token admin grants))) grants))))
-
-(deftest a-handler-that-returns-a-future-does-not-lose-its-job-silently
-  (let [returning (fn [result]
-                    (let [queue (with-job nil)]
-                      (with-open [_ (q/work! queue (constantly result))]
-                        (is (eventually #(= 1 (:completed (q/stats queue)))) "as in earlier releases"))
-                      queue))
-        failed    #(logged/line (about % "\\(attempt 1\\), which was acknowledged .* future.*: .*Refused"))]
-    (testing "one that fails later"
-      (let [result (CompletableFuture.), queue (returning result)]
-        (.completeExceptionally result (IOException. "Refused."))
-        (is (failed queue))
-        (is (eventually #(= ["Refused."] (map ex-message (support/errors-of queue)))))))
-    (testing "a plain future that has failed"
-      (is (failed (returning (doto (FutureTask. #(throw (IOException. "Refused."))) .run)))))
-    (testing "a result that cannot be followed"
-      (doseq [result [(FutureTask. (constantly nil)) (async/chan)]]
-        (is (logged/line (about (returning result) "\\(attempt 1\\) returned an unfinished")))))
-    (testing "success is not reported"
-      (doseq [result [(CompletableFuture/completedFuture 1) (doto (FutureTask. (constantly 1)) .run) (promise)]]
-        (is (empty? (logged/matching (about (returning result) ""))))))))
 
 (deftest a-handler-s-own-interrupt-is-an-ordinary-failure
   ;; It used to spend all attempts at once, without backoff or a report.

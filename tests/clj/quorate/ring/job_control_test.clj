@@ -24,6 +24,11 @@
 (defn- header [response field] (first (get (:headers response) field)))
 (defn- on [method job & [suffix body]] (status *http* (str method " " (:location job) suffix) :body body))
 
+(deftest an-empty-id-or-key-is-refused
+  (are [query] (= 400 (:status (post (str "unset?" query) "job")))
+    "id=" "key=" "id=&replace=true")
+  (is (false? (q/exists? (q/queue *store* "unset")))))
+
 (deftest listings-show-keys-holders-successors-and-errors
   (post "keyed?key=ada&id=1" "one")
   (post "keyed?key=ada&id=2" "two")

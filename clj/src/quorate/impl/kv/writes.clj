@@ -16,7 +16,8 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.threads.in-transaction :as in-transaction]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.scopes :refer [begun!]])
   (:import (java.util List Map)
            (quorate.impl Answer)))
 
@@ -46,10 +47,10 @@
                               " belongs to a queue or log; use quorate.queues/delete!.")))))
 
 (defn- fencing-coder
-  "`coder` for guards that include the lock's key, which is typed even in a raw transaction."
-  [coder lock-key]
+  "`coder` for guards that include the `lock-keys`, which are typed even in a raw transaction."
+  [coder lock-keys]
   (reify kv-op/Coder
-    (key-bytes [_ k] (kv-op/key-bytes (if (identical? lock-key k) kv-op/typed coder) k))
+    (key-bytes [_ k] (kv-op/key-bytes (if (some #(identical? % k) lock-keys) kv-op/typed coder) k))
     (prefix-bytes [_ prefix] (kv-op/prefix-bytes coder prefix))
     (value-bytes [_ v] (kv-op/value-bytes coder v))))
 
@@ -63,8 +64,7 @@
 
 (defn- submit! ^Answer [store coder operation txn {grant :while :as opts} finish]
   (let [command (if grant
-                  (let [fenced (fence/guarded txn grant)]
-                    (txn/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
+                  (txn/command coder (fence/guarded txn grant) (fencing-coder coder (map second (fence/guards grant))))
                   (txn/command coder txn))
         ;; Copied, because the caller may reuse its lists and arrays before the outcome arrives.
         copy    (fn [operations] (when operations (mapv #(update (vec %) 1 detached) operations)))
@@ -74,15 +74,26 @@
     (run! check (:else txn))
     (command! store operation command (concat (:then txn) (:else txn)) opts
               (fn [outcome]
-                (finish (txn/decoded-outcome coder txn (cond-> outcome grant fence/outcome)))))))
+                (finish (txn/decoded-outcome coder txn (fence/outcome grant outcome)))))))
 
-(defn transact! ^Answer [store coder operation txn opts]
+(defn- with-holds [store opts]
+  (fence/with-holds (runtime store) opts))
+
+(defn- step! ^Answer [store coder operation txn opts]
   (submit! store coder operation txn opts identity))
+
+(defn transact!
+  "A transaction with `:else` cannot carry the thread's locks, whose loss would select that branch."
+  ^Answer [store coder operation txn opts]
+  (begun! (step! store coder operation txn (if (and (seqable? (:else txn)) (seq (:else txn)))
+                                             (do (fence/check-held! (runtime store)) opts)
+                                             (with-holds store opts)))))
 
 (defn write-one!
   "Submits `write` to the key `k`, under the conditions in `opts`."
   [store coder operation k write opts]
-  (submit! store coder operation {:if (write-options/guards k opts), :then [write]} opts single))
+  (begun! (submit! store coder operation {:if (write-options/guards k opts), :then [write]} (with-holds store opts)
+                   single)))
 
 (defn- java-operation
   "The guard or write `operation`, a list whose first element may be a string; options are its fourth."
@@ -123,8 +134,8 @@
   differently), the next attempt guards by that value's revision."
   [store key expected new opts ^Answer out deadline-ns guards]
   (proceed! out
-            (transact! store (coder-of store) :cas {:if guards, :then [[:put key new (kept-expiry opts)]]}
-                       (until deadline-ns opts))
+            (step! store (coder-of store) :cas {:if guards, :then [[:put key new (kept-expiry opts)]]}
+                   (until deadline-ns opts))
             (fn [{:keys [succeeded? current] :as result}]
               (if (and (not succeeded?) (same-value? expected current))
                 (cas-step! store key expected new opts out deadline-ns [[:mod-revision key (:mod-revision current)]])
@@ -136,8 +147,7 @@
   (let [value (f (:value current))
         guard (if current [:mod-revision key (:mod-revision current)] [:absent key])]
     (proceed! out
-              (transact! store (coder-of store) :update {:if [guard], :then [[:put key value (kept-expiry opts)]]}
-                         opts)
+              (step! store (coder-of store) :update {:if [guard], :then [[:put key value (kept-expiry opts)]]} opts)
               (fn [{:keys [succeeded? revision current]}]
                 (cond
                   succeeded?
@@ -155,17 +165,17 @@
 
 (defn cas! [store key expected new opts]
   (let [out (node/answer (runtime store))]
-    (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
-    out))
+    (cas-step! store key expected new (with-holds store opts) out (deadline store opts) (cas-guards key expected))
+    (begun! out)))
 
 (defn- delete-step!
   "Deletes the first keys of `key-range`. Returns a future of the `:revision`, the `:count`, and a range in which there
   are `:more`."
-  [{:keys [store prefix guards deadline-ns]} key-range]
+  [{:keys [store prefix fence guards deadline-ns]} key-range]
   (let [parts (bounds/unreserved prefix key-range)]
     (command! store :delete-range (txn/delete-ranges-command parts kv-op/typed guards) nil (until deadline-ns nil)
               (fn [outcome]
-                (let [{:keys [revision results]} (fence/outcome outcome)]
+                (let [{:keys [revision results]} (fence/outcome fence outcome)]
                   {:revision revision
                    :count    (transduce (map :count) + results)
                    :more     (some identity (map #(when (:more? %2) %1) parts results))})))))
@@ -202,15 +212,17 @@
         encoded     (kv-op/prefix-bytes coder prefix)
         whole       (kv-op/key-range coder prefix opts)
         deadline-ns (deadline store opts)
-        guards      (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
+        fence       (fence/of (runtime store) (:while opts))
+        guards      (some-> fence fence/guards)
         out         (node/answer (runtime store))]
     ;; On this thread, or the caller's next write could overtake the deletion, and be deleted.
     (if-let [failure (try (bounds/check-types store coder encoded whole opts deadline-ns)
                           (catch clojure.lang.ExceptionInfo e e))]
       (.completeExceptionally out failure)
-      (delete-steps! {:store store, :prefix encoded, :guards guards, :deadline-ns deadline-ns, :reads? true}
+      (delete-steps! {:store store, :prefix encoded, :fence fence, :guards guards
+                      :deadline-ns deadline-ns, :reads? true}
                      out (ranges/split-range (runtime store) whole) nil 0))
-    out))
+    (begun! out)))
 
 (defn- proceed-as-callback!
   "Like [[proceed!]], but calls `f` on the callbacks thread even if `answer` is complete already."
@@ -223,7 +235,8 @@
                   (runner/offer-each! callbacks #(proceed! out % f) [answer]))))))
 
 (defn update! [store key f opts]
-  (let [deadline-ns (deadline store opts)
+  (let [opts        (with-holds store opts)
+        deadline-ns (deadline store opts)
         out         (node/answer (runtime store))]
     (write-options/check-expiry opts)
     (proceed-as-callback!
@@ -241,4 +254,4 @@
                         (update-step! store key f opts out deadline-ns 2 %)))))))
     ;; While `f` runs, there is no request for close to fail.
     (node/fail-on-close! (runtime store) out)
-    out))
+    (begun! out)))

@@ -11,6 +11,7 @@
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.campaigns :as campaigns]
             [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.scopes :as scopes]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IDeref IMeta IRef)
            (java.io Closeable)
@@ -21,13 +22,24 @@
 
 ;; ---------------------------------------------------------------------------------------------------- campaigns
 
+(defn- lead-fenced!
+  "The release must not overtake a write of `f`, which its fence would then refuse."
+  [rt f grant]
+  (let [scope (grant/fence-thread! grant)]
+    (try
+      (f grant)
+      (finally
+        (when-let [failure (scopes/end! scope)]
+          (when-not (node/closed? rt)
+            (report/report! rt :lead failure)))))))
+
 (defn- lead-once!
   "Waits to be elected, then calls `f`."
   [store lock-name f opts campaign]
   (let [on-lost (fn [lost] (campaigns/interrupt-if! campaign #(identical? lost %)))
         grant   @(grant/acquire! store lock-name grant/no-deadline (assoc opts :election? true, :on-lost on-lost))]
     (try
-      (campaigns/serve! campaign grant grant/held? f)
+      (campaigns/serve! campaign grant grant/held? (partial lead-fenced! (:quorate.raft/runtime store) f))
       (finally
         (grant/release-and-wait! grant)))))
 

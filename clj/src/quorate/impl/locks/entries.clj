@@ -92,11 +92,17 @@
     (->Entry create-revision value)))
 
 (defn stamped
-  "The encoded `value` with a time, in the header of [[codec/numbers]], which decoding skips."
-  (^bytes [epoch-ms value] (stamped epoch-ms false value))
-  (^bytes [epoch-ms election? value]
-   (-> (wire/sink) (wire/u8! codec/format-numbered) (wire/u32! 0) (wire/u64! epoch-ms) (wire/u64! (if election? 1 0))
-       (wire/u64! 0) (wire/raw! value) wire/built)))
+  "The encoded `value` with the time and the caller's `permits`, in the header of [[codec/numbers]], which decoding
+  skips. The engine reads the permits; see `kv/lock_keys.rs`."
+  ^bytes [election? permits value]
+  (-> (wire/sink) (wire/u8! codec/format-numbered) (wire/u32! 0) (wire/u64! (System/currentTimeMillis))
+      (wire/u64! (if election? 1 0)) (wire/u64! permits) (wire/raw! value) wire/built))
+
+(defn permits
+  "The permits of a [[stamped]] value. Nil if its writer, a process of release 0.6.0 or earlier, did not record them."
+  [value]
+  (when-let [n (nth (codec/numbers value) 3 nil)]
+    (when (pos? (long n)) n)))
 
 (defn election?
   "True if the [[stamped]] `value` is a candidate's, which holds its lock for as long as it can."
@@ -109,10 +115,9 @@
   (second (codec/numbers value)))
 
 (defn value-bytes
-  "Encodes this node's entry. `:permits`, `:election?` and the time are stored only for inspection."
+  "Encodes this node's entry. `:election?` and the time are stored only for inspection."
   [store {:keys [note permits election?] :or {permits 1}}]
-  (stamped (System/currentTimeMillis)
-           election?
+  (stamped election? permits
            (kv-op/value-bytes (:quorate.kv/coder store)
                               (cond-> {:server (:this-server (:quorate.raft/runtime store)), :note note}
                                 (not= 1 permits) (assoc :permits permits)))))

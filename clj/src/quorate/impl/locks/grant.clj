@@ -13,6 +13,7 @@
             [quorate.impl.futures :as futures]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.outage :as outage]
+            [quorate.impl.locks.permits :as permits]
             [quorate.impl.locks.ticker :as ticker]
             [quorate.impl.locks.wait-queues :as wait-queues]
             [quorate.impl.node :as node]
@@ -23,7 +24,8 @@
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (java.io Closeable)
            (quorate.impl Answer)
            (quorate.impl.threads.pending Immediate)))
@@ -122,6 +124,11 @@
        (or (certain? grant)
            (do (lose! grant :session)
                false))))
+
+(defn fence-thread!
+  "Fences this thread's writes by `grant`, until the scope that this returns ends."
+  [grant]
+  (scopes/open! (:rt (:inside grant)) {:grant grant, :held? held?}))
 
 (defn release-if-held!
   "Like [[release!]], but returns nil if `grant` has already ended."
@@ -310,7 +317,8 @@
   (reset! (:queued attempt) grant)
   (if @(:done attempt)
     (end! grant :waiting :released)
-    (wait-queues/claim! rt id token (:permits opts 1) (:now? opts))))
+    (do (wait-queues/claim! rt id token (:permits opts 1) (:now? opts))
+        (permits/compare! rt (:lock-name attempt) (:permits opts 1)))))
 
 (defn- on-failure! [{:keys [rt] :as attempt} ticket failure]
   (remove! rt (:key ticket))

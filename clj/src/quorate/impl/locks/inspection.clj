@@ -1,7 +1,8 @@
 (ns quorate.impl.locks.inspection
   "Lists locks, their holders and their waiters."
   (:require [quorate.impl.codec.keys :as keys]
-            [quorate.impl.locks.entries :as entries]))
+            [quorate.impl.locks.entries :as entries]
+            [quorate.impl.locks.permits :as permits]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -53,10 +54,11 @@
                     (scanned (:quorate.raft/runtime store) (entries/prefix (entries/lock-id lock-name)) opts))]
     (if (< (long limit) (count found))
       {:capped? true}
-      (let [line (map #(assoc (entries/describe store %) :since-ms (entries/since-ms (:value %)))
-                      (sort-by :token found))
-            ;; All callers use the same number of permits.
-            [holders waiters] (split-at (or (some :permits line) 1) (map #(dissoc % :permits) line))]
+      (let [found   (sort-by :token found)
+            line    (map #(assoc (entries/describe store %) :since-ms (entries/since-ms (:value %))) found)
+            usual   (or (some :permits line) 1)
+            numbers (map #(or (entries/permits (:value %)) usual) found)
+            [holders waiters] (split-at (permits/holders numbers) (map #(dissoc % :permits) line))]
         {:holders (vec holders), :waiters (vec waiters)}))))
 
 (defn info

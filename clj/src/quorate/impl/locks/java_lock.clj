@@ -7,7 +7,8 @@
             [quorate.impl.node :as node]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
-            [quorate.impl.threads.interrupts :as interrupts])
+            [quorate.impl.threads.interrupts :as interrupts]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.concurrent.locks Lock)
            (java.util.function Function)))
@@ -65,16 +66,16 @@
   (when-not (grant/held? grant)
     (throw (lost-error rt grant))))
 
-;; The node maps [thread lock-id] to the grant and hold count. A thread modifies only its own entries.
+;; A thread modifies only its own entries of [[holds]].
 (defrecord-once Inside [rt lock-name lock-id])
 
 (defstate holds
-  "An atom of a map from `[thread lock-id]` to the grant and the number of times that the thread holds it."
+  "An atom of a map from `[thread lock-id]` to the grant, the hold count, and the scope of the thread's writes."
   [_]
   (atom {}))
 
 (defn- hold
-  "The current thread's `[grant count]`, or nil."
+  "The current thread's `[grant count scope]`, or nil."
   [{:keys [rt lock-id]}]
   (get @(holds rt) [(Thread/currentThread) lock-id]))
 
@@ -83,30 +84,33 @@
       (throw (IllegalMonitorStateException. (str "This thread does not hold the lock " (pr-str (:lock-name inside))
                                                  ".")))))
 
-(defn- set-hold! [{:keys [rt lock-id]} grant ^long n]
+(defn- set-hold! [{:keys [rt lock-id]} grant ^long n scope]
   (let [k [(Thread/currentThread) lock-id]]
     (if (pos? n)
-      (swap! (holds rt) assoc k [grant n])
+      (swap! (holds rt) assoc k [grant n scope])
       (swap! (holds rt) dissoc k))))
 
-(defn- enter! [inside take]
-  (let [[held n] (or (hold inside) [nil 0])]
-    (some->> held (check-held! (:rt inside)))
+(defn- enter! [{:keys [rt] :as inside} take]
+  (let [[held n scope] (or (hold inside) [nil 0])]
+    (some->> held (check-held! rt))
     (if-let [grant (or held (take))]
-      (do (set-hold! inside grant (inc (long n)))
+      (do (set-hold! inside grant (inc (long n)) (or scope (grant/fence-thread! grant)))
           true)
       false)))
 
-(defn- leave! [{:keys [rt] :as inside} fenced?]
-  (let [[grant n] (own-hold inside)]
-    (set-hold! inside grant (dec (long n)))
+(defn- leave! [{:keys [rt] :as inside}]
+  (let [[grant n scope] (own-hold inside)]
     (if (= 1 n)
-      (when (and (not (grant/release-and-wait! grant)) fenced?)
-        (throw (lost-error rt grant)))
-      (when fenced?
-        (check-held! rt grant)))))
+      ;; The release must not overtake a write, which its fence would then refuse.
+      (let [failure (scopes/end! scope)]
+        (set-hold! inside grant 0 nil)
+        (when-not (grant/release-and-wait! grant)
+          (throw (lost-error rt grant)))
+        (some-> failure throw))
+      (do (set-hold! inside grant (dec (long n)) scope)
+          (check-held! rt grant)))))
 
-(deftype-once ThreadLock [store lock-name inside fenced?]
+(deftype-once ThreadLock [store lock-name inside]
   Lock
   (lock [_]
     (enter! inside #(acquire store lock-name deref-uninterruptibly grant/no-deadline nil)))
@@ -119,14 +123,14 @@
     (check-interrupt!)
     (enter! inside #(acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time)))))
   (unlock [_]
-    (leave! inside fenced?))
+    (leave! inside))
   (newCondition [_]
     (throw (UnsupportedOperationException. "Distributed locks do not support conditions. Watch a key instead."))))
 
 (defn java-lock
-  "See [[quorate.locks/lock]] and [[quorate.locks/fenced-lock]]."
-  ^Lock [store lock-name fenced?]
-  (ThreadLock. store lock-name (->Inside (:quorate.raft/runtime store) lock-name (entries/lock-id lock-name)) fenced?))
+  "See [[quorate.locks/lock]]."
+  ^Lock [store lock-name]
+  (ThreadLock. store lock-name (->Inside (:quorate.raft/runtime store) lock-name (entries/lock-id lock-name))))
 
 (defn lock? [x]
   (instance? ThreadLock x))
@@ -134,7 +138,7 @@
 (defn- inside-of [lock]
   (if (lock? lock)
     (.-inside ^ThreadLock lock)
-    (throw (errors/error :raft/invalid (str "Expected a result of quorate.locks/fenced-lock or lock, not "
+    (throw (errors/error :raft/invalid (str "Expected a result of quorate.locks/lock, not "
                                             (pr-str (class lock)) ".")))))
 
 (defn current-grant

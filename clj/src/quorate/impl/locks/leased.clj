@@ -12,6 +12,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures]
             [quorate.impl.locks.entries :as entries]
+            [quorate.impl.locks.permits :as permits]
             [quorate.impl.locks.wait-queues :as wait-queues]
             [quorate.impl.node :as node]
             [quorate.impl.threads.background :as background]
@@ -39,28 +40,38 @@
   [rt lock-name {:keys [id ttl-ms permits note holder]} timeout-ms]
   (let [lease {:name (keys/check-key lock-name), :id (or id (random-uuid))}
         k     (key-of lease)
-        value (entries/stamped (System/currentTimeMillis)
+        value (entries/stamped false (or permits 1)
                                (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms}
                                                holder           (assoc :holder holder)
                                                (not= 1 permits) (assoc :permits permits))))]
     (futures/then (submit! rt [:absent k] [:put k value {:ttl-ms ttl-ms}] timeout-ms)
-                  #(assoc lease :token (if (:succeeded? %) (:revision %) (:create-revision (:current %)))))))
+                  (fn [{:keys [succeeded? revision current]}]
+                    (permits/compare! rt lock-name (or permits 1))
+                    (assoc lease :token (if succeeded? revision (:create-revision current)))))))
 
-(defn- count-ahead!
-  "The keys ahead of a lease can only disappear, so reading several pages never counts too few."
+(def ^:private nobody {:ahead 0, :smallest Long/MAX_VALUE})
+
+(defn- look-ahead!
+  "A future of the number of keys `:ahead` of a lease, and the `:smallest` of their permits. They can only disappear, so
+  reading several pages never misses one."
   [rt {:keys [token] :as lease} timeout-ms]
   (let [prefix (entries/prefix (entries/lock-id (:name lease)))
-        ahead? #(< (long (:token %)) (long token))]
-    (futures/iterate! (fn [[n opts]]
+        add    (fn [found entry]
+                 (if (< (long (:token entry)) (long token))
+                   {:ahead    (inc (long (:ahead found)))
+                    :smallest (min (long (:smallest found))
+                                   (long (or (entries/permits (:value entry)) Long/MAX_VALUE)))}
+                   found))]
+    (futures/iterate! (fn [[found opts]]
                         (futures/then (entries/scan rt prefix opts)
-                                      #(let [n (+ (long n) (count (filter ahead? (keep entries/entry (:entries %)))))]
-                                         (if (:next %) [n (assoc opts :after (:next %))] (reduced n)))))
-                      [0 {:keys-only? true, :timeout-ms timeout-ms}])))
+                                      #(let [found (reduce add found (keep entries/entry (:entries %)))]
+                                         (if (:next %) [found (assoc opts :after (:next %))] (reduced found)))))
+                      [nobody {:timeout-ms timeout-ms}])))
 
-(defn- standing [{:keys [ttl-ms permits] :or {permits 1} :as stored} value ahead]
-  (let [held? (< (long ahead) (long permits))]
+(defn- standing [{:keys [ttl-ms permits] :or {permits 1} :as stored} value {:keys [ahead smallest]}]
+  (let [held? (< (long ahead) (min (long permits) (long smallest)))]
     {:value (if (and held? (not (:held? stored)))
-              (entries/stamped (System/currentTimeMillis) (codec/encode (assoc stored :held? true)))
+              (entries/stamped false permits (codec/encode (assoc stored :held? true)))
               value)
      :ahead ahead, :permits permits, :ttl-ms ttl-ms, :held? held?}))
 
@@ -73,8 +84,8 @@
                 (fn [{:keys [value create-revision]}]
                   (let [stored (when (= create-revision (:token lease)) (codec/decode value))]
                     (cond (nil? (:ttl-ms stored)) (throw (lost))
-                          (:held? stored)         (standing stored value 0)
-                          :else (futures/then (count-ahead! rt lease timeout-ms) #(standing stored value %)))))))
+                          (:held? stored)         (standing stored value nobody)
+                          :else (futures/then (look-ahead! rt lease timeout-ms) #(standing stored value %)))))))
 
 (defn renew!
   "Returns a future of the lease with `:held?`, `:ahead`, `:permits` and `:ttl-ms`. Fails with `:locks/lost`."

@@ -45,7 +45,8 @@
 
 (defn claim!
   "Waits for the turn of the tracked key, which was created at the revision `token`. The listener gets `:turn` once
-  fewer than `permits` keys are ahead, `:lost` if the key is deleted, or with `now?`, `:not-now` instead of waiting."
+  fewer keys are ahead than `permits` and than the permits of each of them, `:lost` if the key is deleted, or with
+  `now?`, `:not-now` instead of waiting."
   [rt id token permits now?]
   (coordination/control rt abi/op-claim-lock
                         (-> (body id) (wire/u64! token) (wire/u64! permits) (wire/u8! (if now? 1 0)))))

@@ -14,7 +14,8 @@
             [quorate.impl.logs.reader.position :as position]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.printing :as printing]
-            [quorate.impl.reloadable :refer [defrecord-once deftype-once]])
+            [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
+            [quorate.impl.threads.outcomes :as outcomes])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
            (java.util Iterator NoSuchElementException)
@@ -26,9 +27,18 @@
 
 ;; What the other namespaces call `reader`. `key` holds the position; see `ownership/register!` for `created`. The atom
 ;; `state` is :open, :closed or :deleted. The volatile `lease` has the latest lease, which may have ended, and
-;; `skipped` the numbers of skipped entries that no commit covers yet. The atom `warned` has the warnings it logged.
+;; `skipped` the numbers of skipped entries that no commit covers yet. The volatile `scope` has the writes that
+;; the reading thread has begun in this traversal.
 (defrecord-once Inside [rt log name key created auto-commit? offsets? on-lost state lease skipped signal strict?
-                        warned])
+                        scope])
+
+(defn- awaiting
+  "The reducing function `f`, waiting for the work that it returns if it is that of `run!`. What any other returns is an
+  accumulator, such as a channel to fill."
+  [f]
+  (if (.startsWith (.getName (class f)) "clojure.core$run_BANG_")
+    (fn [result x] (doto (f result x) outcomes/await!))
+    f))
 
 (defn- reduce-entries [reader f init]
   (delivery/begin! reader)
@@ -73,13 +83,14 @@
 
 (defn- close! [reader]
   (reset! (:state reader) :closed)
+  (delivery/forget-writes! reader)
   (when-let [lease @(:lease reader)]
     (commits/finish! reader lease)
     (ownership/release! reader lease)))
 
 (deftype-once Reader [inside]
   IReduceInit
-  (reduce [_ f init] (reduce-entries inside f init))
+  (reduce [_ f init] (reduce-entries inside (awaiting f) init))
 
   Iterable
   (iterator [_] (entry-iterator inside))
@@ -103,7 +114,7 @@
 (defn reader
   "See [[quorate.queues/reader]]."
   ^Reader [{log :inside} reader-name {:keys [from auto-commit? strict? offsets? on-lost]
-                                      :or   {from :start, auto-commit? true}}]
+                                      :or   {from :start, auto-commit? true, strict? true}}]
   (transaction/check-outside "Opening a reader")
   (when-not (or (contains? #{:start :now} from) (nat-int? from))
     (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".")
@@ -112,7 +123,7 @@
         self (volatile! nil)]
     (vreset! self (Reader. (->Inside (:rt log) log reader-name k (ownership/register! log k from) auto-commit? offsets?
                                      (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (volatile! #{})
-                                     (Semaphore. 0) strict? (atom #{}))))))
+                                     (Semaphore. 0) strict? (volatile! nil))))))
 
 (defn held?
   "See [[quorate.queues/held?]]."
@@ -175,6 +186,7 @@
                            (str "To commit up to an entry, open the reader with :auto-commit? false and :offsets? true,"
                                 " and pass seen! a map that this reader delivered (in Java: manualCommit() and"
                                 " entries())."))))
+    (delivery/check-writes! reader)
     (delivery/resolve-doubt! reader lease)
     (if (identical? (:state lease) (::delivery/lease origin))
       (commit-up-to! reader lease (::delivery/position origin))
@@ -184,6 +196,7 @@
   "See [[quorate.queues/seen!]]."
   ^Answer [^Reader handle]
   (let [reader (.-inside handle)]
+    (delivery/check-writes! reader)
     (if-let [lease @(:lease reader)]
       (commit-delivered! reader lease)
       (completed true))))
@@ -215,7 +228,8 @@
       (or (:auto-commit? reader)
           (not= :held @state)
           (= (position/number entry) (inc (position/number @consumed))))
-      (do (cursor/pass! (:cursor lease) entry)
+      (do (delivery/forget-writes! reader)
+          (cursor/pass! (:cursor lease) entry)
           ;; The attempt that read the entry may read on.
           (when @(:rewind lease)
             (vreset! (:failed? lease) false))

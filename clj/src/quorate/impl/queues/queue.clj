@@ -75,16 +75,25 @@
   (let [watch (notifier/register! rt held true notify)]
     #(notifier/remove! rt watch)))
 
+(defn- check-identity
+  "An unset variable would give unrelated jobs the same id or ordering key."
+  [opts k what]
+  (when (= "" (get opts k))
+    (throw (errors/error :raft/invalid (str "A job's " what " must not be empty; omit it for a job that has none.")
+                         {:key k}))))
+
 (defn enqueue!
   "Returns a future of `(view {:id :status})`, or nil in a transaction."
-  ^Answer [{:keys [name types timeout-ms] :as queue} x {:keys [replace? successor?] :as opts} view]
-  (when (and successor? (not (contains? opts :id)))
+  ^Answer [{:keys [name types timeout-ms] :as queue} x {:keys [id replace? successor?] :as opts} view]
+  (check-identity opts :id "id")
+  (check-identity opts :key "ordering key")
+  (when (and successor? (nil? id))
     (throw (errors/error :raft/invalid ":successor? needs the :id of the job to follow." {:key :successor?})))
-  (when (and replace? (not (contains? opts :id)))
+  (when (and replace? (nil? id))
     (throw (errors/error :raft/invalid ":replace? needs the :id of the job to replace." {:key :replace?})))
   (append/add! queue timeout-ms
-               {:writes     [(ops/enqueue queue (codec/encode types x) opts)]
-                :result     #(view {:id     (:id opts (:revision %))
+               {:writes     [(ops/enqueue queue (codec/encode types x) (cond-> opts (nil? id) (dissoc :id)))]
+                :result     #(view {:id     (if (nil? id) (:revision %) id)
                                     :status (nth [:added :duplicate :replaced :successor] (ops/number %))})
                 :while      (:while opts)
                 :subscribe! #(watch-capacity! queue %)

@@ -7,7 +7,6 @@
             [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.producing.append :as append]
@@ -134,11 +133,9 @@
                       (if failure (throw failure) result)))))
 
 (defn schedule!
-  "See [[quorate.queues/schedule!]]."
+  "See [[quorate.queues/schedule!]], which checks `opts`."
   ^Answer [{{:keys [options-bytes types] :as queue} :inside} id x opts]
-  (let [opts      (options/check! 'schedule! #{:every-ms :start-at :cron :zone :skip-if-unfinished? :while :timeout-ms}
-                                  opts)
-        ticks     (recurrence opts)
+  (let [ticks     (recurrence opts)
         skip?     (:skip-if-unfinished? opts)
         extended? (or skip? (== six-fields (long (aget ticks 0))))
         value     (codec/encode types x)
@@ -179,8 +176,8 @@
 
 (defn unschedule!
   "See [[quorate.queues/unschedule!]]."
-  ^Answer [{queue :inside} id]
-  (write! queue :unschedule id [:delete (schedule-key queue id)] nil :existed?))
+  ^Answer [{queue :inside} id opts]
+  (write! queue :unschedule id [:delete (schedule-key queue id)] opts :existed?))
 
 (defn describe
   "Decodes the stored value of the schedule `id` for a listing."

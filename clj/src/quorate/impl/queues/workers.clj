@@ -11,7 +11,6 @@
             [quorate.impl.queues.consuming.reasons :as reasons]
             [quorate.impl.queues.consuming.selector :as selector]
             [quorate.impl.queues.storage.layout :as layout]
-            [quorate.impl.queues.workers.async-results :as async-results]
             [quorate.impl.queues.workers.drain :as drain]
             [quorate.impl.queues.workers.keep-alive :as keep-alive]
             [quorate.impl.queues.workers.registry :as registry]
@@ -20,7 +19,9 @@
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
-            [quorate.impl.threads.report :as report])
+            [quorate.impl.threads.outcomes :as outcomes]
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (java.io Closeable)
            (java.util Arrays)
            (java.util.concurrent CompletableFuture)
@@ -131,12 +132,16 @@
       (job/last-retry failure)
       (job/retry job nil failure))))
 
-(defn- call! [{:keys [f warned?] :as worker} job]
-  (when-some [result (f job)]
-    (when (job/undecided? job)
-      (async-results/watch! result job warned?
-                            #(report! worker job % (str "was acknowledged when its handler returned a future, and is"
-                                                        " not retried. Wait for the future in the handler"))))))
+(defn- call!
+  "Returns once the handler's work is done, including what it returned and the writes that it began."
+  [{:keys [rt f]} job]
+  (let [scope (scopes/open! rt nil)]
+    (try
+      (job/handled-in! job scope)
+      (outcomes/await! (f job))
+      (scopes/check! scope)
+      (finally
+        (.close scope)))))
 
 (defn- handle!
   "Calls the handler. Returns the action for `job`, in case it is still held."
@@ -216,8 +221,12 @@
         {:keys [stopping? aborted?]} (locking state
                                        (Thread/interrupted)
                                        (swap! state #(-> % (assoc :job nil) (assoc :taking nil))))]
-    (some-> @(:selector worker) (selector/settled! (queue-of job)))
-    (when-let [ack (some-> settlement acks/offer!)]
+    (when-let [ack (try
+                     (some-> @(:selector worker) (selector/settled! (queue-of job)))
+                     (some-> settlement acks/offer!)
+                     (catch Throwable t
+                       (some-> settlement job/send!)
+                       (throw t)))]
       (let [taking (if (and (not stopping?) (claim-with-ack? worker job))
                      (take! worker ack)
                      (do (acks/send-unless-queued! ack) nil))]
@@ -235,20 +244,43 @@
     (.complete taking nil))
   @taking)
 
-(defn- work! [{:keys [state interrupt?] :as worker}]
+(defn- recover!
+  "Handles a `failure` of the worker itself. It may have struck while a handler's failure was being described, or for
+  lack of memory, and so have left the job unsettled."
+  [{:keys [state] :as worker} failure]
+  (let [[{:keys [job]}] (locking state
+                          (Thread/interrupted)
+                          (some-> (:job @state) (job/finish! job/failed))
+                          (swap-vals! state assoc :job nil))]
+    (cond
+      (errors/closed? failure)                    (drain/stop! worker)
+      (= :raft/denied (:error (ex-data failure))) (do (drain/stop! worker) (report! worker job failure))
+      :else                                       (try
+                                                    (report! worker job failure)
+                                                    (finally (Thread/sleep (long pause-ms)))))))
+
+(defn- serve! [{:keys [state] :as worker}]
+  (when-not (:stopping? @state)
+    (loop [taking (take! worker nil)]
+      (when-let [taking (some->> (await-job! worker taking) (process! worker))]
+        (recur taking)))))
+
+(defn- work!
+  "Nothing but stopping ends this loop, not even a failure of the recovery."
+  [{:keys [state interrupt?] :as worker}]
   (let [worker (assoc worker :take-opts {:on-lost         (partial on-lost! worker (Thread/currentThread))
                                          :outlast-outage? (not interrupt?)})]
-    (while (not (:stopping? @state))
-      (try
-        (loop [taking (take! worker nil)]
-          (when-let [taking (some->> (await-job! worker taking) (process! worker))]
-            (recur taking)))
-        (catch InterruptedException _ nil)
-        (catch clojure.lang.ExceptionInfo e
-          (cond
-            (errors/closed? e)                    (drain/stop! worker)
-            (= :raft/denied (:error (ex-data e))) (do (report! worker nil e) (drain/stop! worker))
-            :else                                 (do (report! worker nil e) (Thread/sleep (long pause-ms)))))))))
+    (loop [failure nil]
+      (let [stopping? (:stopping? @state)
+            failure   (try
+                        (if failure (recover! worker failure) (serve! worker))
+                        nil
+                        (catch Throwable t
+                          ;; If even reporting has failed, trying that again would keep the worker from its jobs.
+                          (when (or (:job @state) (not (or failure (instance? InterruptedException t))))
+                            t)))]
+        (when-not stopping?
+          (recur failure))))))
 
 (deftype-once Workers [rt by-thread grace-ms detach? on-drained]
   Closeable
@@ -277,7 +309,6 @@
    :skip-alone?        (some? undecodable-ms)
    :skip-unknown-tags? (:skip-unknown-tags? opts)
    :report-often!      (report/often rt)
-   :warned?            (atom false)
    :skips              (into {} (map (fn [queue] [(:id queue) (atom nil)])) queues)
    :selector           (atom nil)
    :states             (vec (repeatedly (or threads 1) #(atom {})))})

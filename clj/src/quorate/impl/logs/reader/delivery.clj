@@ -16,9 +16,11 @@
             [quorate.impl.node :as node]
             [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.queues.storage.notifier :as notifier]
-            [quorate.impl.threads.in-transaction :as in-transaction])
+            [quorate.impl.threads.in-transaction :as in-transaction]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (clojure.lang ExceptionInfo)
-           (java.util.concurrent Semaphore TimeUnit)))
+           (java.util.concurrent Semaphore TimeUnit)
+           (quorate.impl Scope)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -30,6 +32,34 @@
     (when-let [entry (when-not @failed? @current)]
       (redeliveries/record! reader entry))
     (vreset! failed? true)))
+
+(defn forget-writes!
+  "Stops noting the reading thread's writes until the next delivery."
+  [{:keys [scope]}]
+  (when-let [^Scope open @scope]
+    (vreset! scope nil)
+    (.close open)))
+
+(defn- note-writes! [reader]
+  (let [^Scope open @(:scope reader)]
+    (when-not (and open (.isOwn open))
+      (forget-writes! reader)
+      (vreset! (:scope reader) (scopes/open! (:rt reader) nil)))))
+
+(defn check-writes!
+  "Waits for the writes that the reading thread has begun. Throws if one fails unnoticed."
+  [reader]
+  (scopes/check! @(:scope reader)))
+
+(defn- await-handling!
+  "[[check-writes!]], after whose failure the current entry is redelivered."
+  [reader]
+  (try
+    (check-writes! reader)
+    (catch Throwable t
+      (failed! reader)
+      (forget-writes! reader)
+      (throw t))))
 
 (defn resolve-doubt!
   "Ends the lease, and returns true, after a failed transaction with `seen!`. Only the stored position can tell whether
@@ -46,6 +76,7 @@
   (when-let [lease (and (:auto-commit? reader) @(:lease reader))]
     (when-not (or (resolve-doubt! reader lease) @(:failed? lease))
       (when-let [entry @(:current lease)]
+        (await-handling! reader)
         (if (attempts/enlisted? lease)
           (attempts/consume-on-commit! reader lease entry)
           (do (commits/consume! lease entry)
@@ -65,31 +96,24 @@
     (when (and (not (resolve-doubt! reader lease)) @(:current lease))
       (attempts/enlist! t reader lease @(:current lease) false))))
 
-(defn- warn-once! [{:keys [strict? warned] :as reader} text]
-  (when (and (nil? strict?) (not (contains? (first (swap-vals! warned conj text)) text)))
-    (logging/warn (ownership/describe reader) text "If this is intended, open it with :strict? false.")))
-
 (defn check-read-ahead!
-  "Warns or throws if the calling iterator feeds a chunked seq. Only the stack tells that from a plain loop."
+  "Throws if the calling iterator feeds a chunked seq. Only the stack tells that from a plain loop."
   [{:keys [auto-commit? strict?] :as reader}]
   (when (and auto-commit?
-             (not (false? strict?))
+             strict?
              (some #(= "chunkIteratorSeq" (.getMethodName ^StackTraceElement %)) (.getStackTrace (Throwable.))))
-    (let [text (str "is read ahead by sequence, eduction or iterator-seq, so auto-commit would cover unprocessed"
-                    " entries. Use run! or transduce, or :auto-commit? false with (seen! reader entry).")]
-      (if strict?
-        (throw (errors/error :raft/invalid (str (ownership/describe reader) " " text) {:key :strict?}))
-        (warn-once! reader text)))))
+    (throw (errors/error :raft/invalid
+                         (str (ownership/describe reader) " is read ahead by sequence, eduction or iterator-seq, so"
+                              " auto-commit would cover unprocessed entries. Use run! or transduce, or :auto-commit?"
+                              " false with (seen! reader entry).")
+                         {:key :strict?}))))
 
 (defn- resume-abandoned!
-  "Handles the last entry of a seq or iterator that was not continued. A `doseq` that threw looks just like `first`,
-  which a program may call repeatedly to advance."
+  "Has the last entry of a seq or iterator that was not continued redelivered: a `doseq` that threw looks just like
+  `first`."
   [reader lease]
-  (when (and @(:current lease) (not @(:failed? lease)) (not (attempts/enlisted? lease)))
-    (if (:strict? reader)
-      (failed! reader)
-      (warn-once! reader (str "consumes the entry at which an earlier seq or iterator stopped, even if handling it"
-                              " failed. To have it redelivered, use run! or forEach, or :strict? true.")))))
+  (when (and (:strict? reader) @(:current lease) (not (attempts/enlisted? lease)))
+    (failed! reader)))
 
 (defn- rewind-to-commit! [{:keys [skipped] :as reader} {:keys [cursor confirmed current failed?] :as lease}]
   (when (and @current (not @failed?) (not (attempts/enlisted? lease)))
@@ -103,6 +127,7 @@
 (defn begin!
   "Prepares for a new traversal."
   [reader]
+  (forget-writes! reader)
   (when-let [lease @(:lease reader)]
     (when-not (resolve-doubt! reader lease)
       (if (:auto-commit? reader)
@@ -218,6 +243,9 @@
   `:queues/trimmed` or `:queues/lost`."
   [reader]
   (handled! reader)
+  ;; A program that ignores the result of `seen!` would otherwise read on, and never commit again.
+  (when (and (not (:auto-commit? reader)) (some-> ^Scope @(:scope reader) .hasFailed))
+    (check-writes! reader))
   (resolve-rewind! reader)
   (try
     (loop []
@@ -246,6 +274,7 @@
   [reader entry rewind?]
   (let [lease @(:lease reader)]
     (some-> (transaction/running-here) (attempts/enlist! reader lease entry rewind?))
+    (note-writes! reader)
     (vreset! (:current lease) entry)
     (vreset! (:failed? lease) false)
     (try

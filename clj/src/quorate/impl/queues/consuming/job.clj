@@ -19,7 +19,8 @@
             [quorate.impl.queues.storage.layout :as layout]
             [quorate.impl.queues.storage.ops :as ops]
             [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.threads.background :as background])
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (clojure.lang IDeref)
            (java.io Closeable)
            (quorate.impl Answer)))
@@ -42,6 +43,7 @@
 ;;     :aborted?   its worker is closing
 ;;     :undecodable?   decoding its own value failed
 ;;     :timer      the visibility timeout
+;;     :scope      has the writes that a worker's handler began
 ;;     :on-lost    a worker's callback, `(fn [job error])`
 ;;     :outlast-outage?   its worker keeps it while the session is in doubt, unless it asks `held?`
 
@@ -72,6 +74,10 @@
 
 (def closed
   {:kind :retry, :ms 0, :reason (codec/encode closed-reason)})
+
+(def failed
+  "A retry that needs no code of the program, and no memory, to be described."
+  {:kind :retry, :ms nil, :reason (codec/encode "The worker failed while handling the job; see its process's log.")})
 
 (defn last-error
   "The stored `reason` of a job that has attempts left, as it is shown. Only the cluster knows which attempt is the
@@ -217,6 +223,16 @@
                     :finally #(swap! (state job) assoc :enlisted :earlier)})
     (swap! (state job) assoc :enlisted :now)
     nil))
+
+(defn handled-in!
+  "Makes acknowledging `job` on this thread wait for the writes of `scope`."
+  [job scope]
+  (swap! (state job) assoc :scope scope))
+
+(defn check-writes!
+  "Throws if the worker of `job` is this thread, and a write that its handler began fails unnoticed."
+  [job]
+  (scopes/check! (:scope @(state job))))
 
 (defn settle!
   "Applies `action` to `job`. Returns a future of `(result outcome)`, by default true, or nil in a transaction."

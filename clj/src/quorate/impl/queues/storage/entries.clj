@@ -67,10 +67,6 @@
   [^bytes element]
   (first (position-of (Arrays/copyOf element (inc (alength element))) no-bytes)))
 
-(defn- fence-guard [grant]
-  (let [[[kind entry token]] (:if (fence/guarded nil grant))]
-    [kind (key-bytes entry) token]))
-
 (defn submit!
   "Submits `writes` under `guards`, fenced by `grant` unless it is nil. Returns a CompletableFuture of the outcome, see
   [[kv-txn/outcome]]. Fails with ex-info `:locks/lost`."
@@ -78,7 +74,8 @@
    (change/send! rt operation guards writes timeout-ms))
   (^Answer [rt operation guards writes timeout-ms grant]
    (if grant
-     (futures/then (submit! rt operation (into [(fence-guard grant)] guards) writes timeout-ms) fence/outcome)
+     (futures/then (submit! rt operation (into (fence/encoded-guards grant) guards) writes timeout-ms)
+                   #(fence/outcome grant %))
      (submit! rt operation guards writes timeout-ms))))
 
 (defn outage?
@@ -100,7 +97,7 @@
   "Like [[transaction/join!]], but fences the transaction by `grant` unless it is nil."
   [t rt grant part]
   (when grant
-    (transaction/join! t rt {:guards [(fence-guard grant)], :refused (fn [_] (fence/outcome {:failed-guard 0}))}))
+    (transaction/join! t rt {:guards (fence/encoded-guards grant), :refused (fn [_] (throw (fence/lost grant)))}))
   (transaction/join! t rt part))
 
 (defn ask!
