@@ -33,17 +33,24 @@
   (let [^Span body (.-body e)]
     (vec (java.util.Arrays/copyOfRange ^bytes (.bytes body) (.from body) (.to body)))))
 
-(deftest a-full-heap-costs-only-the-event-that-does-not-fit
+(deftest a-full-heap-turns-a-change-into-a-gap-and-delays-a-notice
   (let [seen       (atom [])
+        attempts   (atom 0)
         sink       (reify records/Events
-                     (completion! [_ ticket status _] (swap! seen conj [ticket status])))
+                     (completion! [_ ticket status _] (swap! seen conj [ticket status]))
+                     (watch! [_ watch event] (swap! seen conj [watch (vec event)]))
+                     (notice! [_ notice]
+                       (when (= 1 (swap! attempts inc))
+                         (throw (OutOfMemoryError.)))
+                       (swap! seen conj (vec notice))))
         take-bytes wire/take-bytes
         [buf n]    (direct (record 1 (u64 1) (u8 0) (text "too large"))
-                           (record 9 (text "too large"))
+                           (record 4 (u64 7) (u8 1) (u64 12) (text "too large"))
+                           (record 9 (u8 5))
                            (record 1 (u64 2) (u8 0) (text "fits")))]
     (with-redefs [wire/take-bytes (fn [in ^long n] (if (< 4 n) (throw (OutOfMemoryError.)) (take-bytes in n)))]
       (is (thrown? OutOfMemoryError (records/dispatch-events! buf n sink))))
-    (is (= [[1 abi/code-timeout] [2 0]] @seen))))
+    (is (= [[1 abi/code-timeout] [7 [3 13 0 0 0 0 0 0 0]] [5] [2 0]] @seen))))
 
 (deftest events-are-taken-apart-in-order
   (let [seen (atom [])

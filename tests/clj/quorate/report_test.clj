@@ -56,3 +56,16 @@
       (is (true? (task-queues/stop! pool 60000))))
     (is (= :client-failed (peek @told)))
     (is (<= 1025 (count @told) 1026))))
+
+(deftest an-exception-that-cannot-be-printed-is-logged-by-its-class-and-message
+  (let [cyclic (doto (atom nil) (as-> a (reset! a [a])))]
+    (doseq [[error text] [[(ex-info "bug" {:system cyclic}) "ExceptionInfo: bug"]
+                          [(ex-info "bug" {:endless (range)}) "ExceptionInfo: bug"]
+                          [(Exception. "outer" (ex-info "bug" {:lazy (map / [0])})) "ExceptionInfo: bug"]
+                          [(proxy [Exception] [] (getMessage [] (throw (IllegalStateException.)))) "Exception"]]
+            :let [printed (java.io.StringWriter.)
+                  told    (atom nil)]]
+      (with-redefs [log/log* (fn [_ _ ^Throwable t _] (.printStackTrace t (java.io.PrintWriter. printed)))]
+        (report/report! {:error-fn #(reset! told (:error %))} :watch error {:key cyclic}))
+      (is (str/includes? (str printed) text))
+      (is (true? (identical? error @told))))))

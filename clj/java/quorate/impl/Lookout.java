@@ -40,8 +40,12 @@ final class Lookout {
     private static void run() {
         while (needed()) {
             LockSupport.parkNanos(LOOK_NS);
-            for (Runner runner : BUSY) {
-                Runner.guarded(runner::look);
+            try {
+                for (Runner runner : BUSY) {
+                    Runner.guarded(runner::look);
+                }
+            } catch (OutOfMemoryError full) {
+                Runner.uncaught(full);
             }
         }
     }

@@ -142,6 +142,9 @@ public final class Runner {
     }
 
     private final class Worker extends Thread {
+        /** Made once, since an allocation between two tasks would end the thread if the heap is full. */
+        private final Interruptible<Items> next = tasks::take;
+
         private Items rest;
 
         Worker(String name, Items rest) {
@@ -161,7 +164,7 @@ public final class Runner {
                 boolean mine = rest == null || perform(rest);
                 rest = null;
                 while (mine) {
-                    Items task = uninterrupted(tasks::take);
+                    Items task = uninterrupted(next);
                     if (task == END) {
                         ended = true;
                         return;
@@ -178,13 +181,21 @@ public final class Runner {
     private boolean perform(Items task) {
         present = task;
         task.onWorker = true;
-        if (!watched && meanwhile != null) {
-            guarded(this::watch);
+        try {
+            if (!watched && meanwhile != null) {
+                watch();
+            }
+        } catch (Throwable t) {
+            uncaught(t);
         }
         try {
             task.run();
         } catch (Throwable t) {
-            guarded(() -> failed.invoke(t));
+            try {
+                failed.invoke(t);
+            } catch (Throwable again) {
+                uncaught(again);
+            }
         }
         return task.finish();
     }
@@ -194,8 +205,18 @@ public final class Runner {
         try {
             function.run();
         } catch (Throwable t) {
+            uncaught(t);
+        }
+    }
+
+    /** Passes {@code failure} to the thread's handler. Never throws. */
+    static void uncaught(Throwable failure) {
+        try {
             Thread me = Thread.currentThread();
-            me.getUncaughtExceptionHandler().uncaughtException(me, t);
+            me.getUncaughtExceptionHandler().uncaughtException(me, failure);
+        } catch (Throwable unprintable) {
+            // That was the last place to report to. The JVM also ignores what a handler throws.
+            return;
         }
     }
 

@@ -18,6 +18,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.records]
+            [quorate.impl.failures :as failures]
             [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
@@ -105,15 +106,18 @@
 (defn said
   "The message of `t`, or its class if it has none."
   ^String [^Throwable t]
-  (or (ex-message t) (.getName (class t))))
+  (failures/said t))
 
 ;; ---------------------------------------------------------------------------------------------------- failures
+
+(def ^:private ^:const causes-max "How many causes of an exception are searched; they may form a cycle." 100)
 
 (defn- stop-when-class-missing!
   "Throws ex-info if the entry `e` failed with `t` because the class of a record is missing."
   [^Entry e ^Throwable t]
   (when-let [missing (->> (iterate ex-cause t)
                           (take-while some?)
+                          (take causes-max)
                           (some #(when (instance? UnknownRecord$ClassMissing %) %)))]
     (throw (errors/error :raft/class-missing
                          (str "Applying entries stopped at entry " (.-index e) ": " (ex-message missing) ".")
@@ -138,8 +142,6 @@
       (and (instance? VirtualMachineError t)
            (not (instance? StackOverflowError t))
            (not= "Requested array size exceeds VM limit" (ex-message t)))))
-
-(def ^:private ^:const causes-max "How many causes of an exception are searched; they may form a cycle." 100)
 
 (defn- stop-when-jvm-failed!
   "Throws ex-info if the entry `e` failed with an error of the JVM. Before the index `strict-from`, an AtomicLong,

@@ -2,6 +2,7 @@
   "Parses the records of a poll, each `length u32 · type u8 · fields`."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.failures :as failures]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (java.nio ByteBuffer ByteOrder)
            (quorate.impl Records Span)))
@@ -35,6 +36,12 @@
 
 (deftype-once Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence
                      ^Span body])
+
+(def ^:private ^:const watch-kind-at "Where a watch's event begins, after the record's type and the watch's number." 9)
+(def ^:private ^:const watch-head-bytes "An event's kind and revision." 9)
+(def ^:private ^:const put-event 1)
+(def ^:private ^:const delete-event 2)
+(def ^:private ^:const compacted-event 3)
 
 (defn- rest-of ^long [^ByteBuffer in ^long end]
   (- end (.position in)))
@@ -84,6 +91,52 @@
   (try (event in end to)
        (catch Throwable t t)))
 
+(defn- gap-event
+  "The watch event that stands for the lost changes up to `revision`."
+  ^bytes [^long revision]
+  (-> (wire/sink) (wire/u8! compacted-event) (wire/u64! (inc revision)) wire/built))
+
+(defn- change?
+  "True if the record at `start` has a put or a delete for a watch."
+  [^ByteBuffer in ^long start ^long end]
+  (and (== (long (.get in (int start))) abi/event-watch)
+       (<= (+ start watch-kind-at watch-head-bytes) end)
+       (<= put-event (long (.get in (int (+ start watch-kind-at)))) delete-event)))
+
+(defn- expendable?
+  "True if the record at `start` has a log line, or something that its sender repeats or times out."
+  [^ByteBuffer in ^long start]
+  (let [type (long (.get in (int start)))]
+    (or (== type abi/event-log) (== type abi/event-datagram) (== type abi/event-ask))))
+
+(defn- attempt-gap
+  "Tells the watch of the [[change?]] at `start` that it has missed that. Returns nil, or what it throws."
+  [^ByteBuffer in ^long start to]
+  (try (watch! to (.getLong in (int (inc start))) (gap-event (.getLong in (int (+ start watch-kind-at 1)))))
+       nil
+       (catch Throwable t t)))
+
+(defn- deliver!
+  "[[attempt-event]], for a record that no later one may overtake: a barrier would vouch for a cache that has missed it.
+  A change that fails becomes a gap, since it may be too large. The rest waits until the heap has room."
+  [^ByteBuffer in ^long start ^long end to]
+  (loop [lost nil]
+    (.position in (int start))
+    (let [outcome (if lost (attempt-gap in start to) (attempt-event in end to))]
+      (cond
+        (not (instance? Throwable outcome))
+        (or lost outcome)
+
+        (and (nil? lost) (change? in start end))
+        (recur outcome)
+
+        (and (instance? OutOfMemoryError outcome) (not (expendable? in start)))
+        (do (failures/await-heap!)
+            (recur lost))
+
+        :else
+        outcome))))
+
 (defn- begin! [^ByteBuffer in ^long n]
   (.order in ByteOrder/LITTLE_ENDIAN)
   (.limit in (int n))
@@ -104,7 +157,7 @@
     (loop [last? false, failure nil]
       (if (< (.position in) n)
         (let [end     (end-of-next in)
-              outcome (attempt-event in end to)]
+              outcome (deliver! in (.position in) end to)]
           (.position in (int end))
           (if (instance? Throwable outcome)
             (recur last? (or failure outcome))

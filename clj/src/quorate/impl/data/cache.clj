@@ -258,21 +258,29 @@
         (assoc changed source [(apply-event cells event) (with-cell bytes (.-cell event))])))))
 
 (defn complete!
-  "Publishes the batch of the partition `origin`, one revision at a time so that observers see each."
+  "Publishes the batch of the partition `origin`, one revision at a time so that observers see each. After a failure,
+  another call continues with the revision that failed."
   [^Cache cache origin]
   (locking cache
     (let [^ArrayList arrived (nth (.-arrived cache) origin)
-          n (.size arrived)]
-      (loop [i 0, changed {}]
-        (when (< i n)
-          (let [^Event event (.get arrived i)
-                changed      (with-event changed event)
-                last?        (or (= (inc i) n)
-                                 (not= (.-revision event) (.-revision ^Event (.get arrived (inc i)))))]
-            (when (and last? (seq changed))
-              (publish! cache changed (.-revision event) true))
-            (recur (inc i) (if last? {} changed)))))
-      (.clear arrived))))
+          n                  (.size arrived)
+          published          (long-array 1)]
+      (try
+        (loop [i 0, changed {}]
+          (when (< i n)
+            (let [^Event event (.get arrived i)
+                  changed      (with-event changed event)
+                  last?        (or (= (inc i) n)
+                                   (not= (.-revision event) (.-revision ^Event (.get arrived (inc i)))))]
+              (when last?
+                (when (seq changed)
+                  (publish! cache changed (.-revision event) true))
+                (aset published 0 (inc i)))
+              (recur (inc i) (if last? {} changed)))))
+        (finally
+          (if (== n (aget published 0))
+            (.clear arrived)
+            (.clear (.subList arrived 0 (aget published 0)))))))))
 
 (defn- apply-if-newer
   "Applies `event` to `cells` unless they already include it."

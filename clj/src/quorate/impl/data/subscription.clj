@@ -2,10 +2,9 @@
   "Loads structures into the local cache and keeps them up to date.
 
   A load registers a watch, scans the local replica page by page, and then passes a read barrier. Events received in
-  the meantime are merged in by revision. If the engine drops watch events, the structure is reloaded, and serves its
-  previous state to `deref` until that finishes."
-  (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec.abi :as abi]
+  the meantime are merged in by revision. If the engine drops watch events, or the heap has no room for one, the
+  structure is reloaded, and serves its previous state to `deref` until that finishes."
+  (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.kv-watch :as watch]
@@ -13,12 +12,12 @@
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
+            [quorate.impl.failures :as failures]
             [quorate.impl.futures :as futures]
             [quorate.impl.kv.barriers :as barriers]
             [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IEditableCollection Volatile)
            (java.nio ByteBuffer)
@@ -145,18 +144,23 @@
       ;; Events were dropped during the load.
       (recur cache source timeout-ms local?))))
 
+(declare reload!)
+
+(defn- schedule-reload! [^Cache cache source]
+  (failures/patiently #(task-queues/offer! (task-queues/lane (:pool (.-rt cache))) (fn [] (reload! cache source)))))
+
 (defn- reload!
   "Reloads `source`, retrying until it succeeds, the source is evicted or the node is closed."
   [^Cache cache source]
-  (let [{:keys [pool] :as rt} (.-rt cache)]
+  (let [rt (.-rt cache)]
     (when-not (or (node/closed? rt) (cache/evicted? source))
       (try
         (load! cache source (node/timeout-of rt nil) false)
-        (catch Exception e
-          (log/debug e "Loading a structure failed; trying again.")
+        (catch Throwable t
+          (failures/log! "quorate.impl.data.subscription" :debug t "Loading a structure failed; trying again.")
           (Thread/sleep (long retry-ms))
           ;; Retry as a new task, so that the pool can shut down promptly.
-          (task-queues/offer! (task-queues/lane pool) (fn [] (reload! cache source))))))))
+          (schedule-reload! cache source))))))
 
 (defn end-loading!
   "Releases threads waiting for a load that will never finish, because the node is closed or `source` evicted."
@@ -173,7 +177,7 @@
       (if loading?
         ;; The load in progress will notice and start over.
         (futures/relay! (cache/ready source) former)
-        (task-queues/offer! (task-queues/lane (:pool (.-rt cache))) (fn [] (reload! cache source))))))
+        (schedule-reload! cache source))))
   (when (or (node/closed? (.-rt cache)) (cache/evicted? source))
     (end-loading! source)))
 
@@ -222,10 +226,11 @@
       nil)))
 
 (defn- register! [rt request f]
-  (kv-watches/register! rt request (constantly #(runner/guarded "Failed to decode a watch event." (f %)))))
+  (kv-watches/register! rt request (constantly f)))
 
 (defn watch!
-  "Watches the encoded key or prefix `k` and returns the watch's id. `f` gets each raw event on the events thread."
+  "Watches the encoded key or prefix `k` and returns the watch's id. `f` gets each raw event on the events thread. If
+  it throws for a put or a delete, it gets a gap instead."
   [rt k prefix? progress? f]
   (register! rt (watch/watch-request encoded/coder 0 prefix? progress? k) f))
 

@@ -19,10 +19,14 @@
 
 (deftype-once Watch [pin lane])
 
-(defn- call! [rt where k o f]
+(defn- call! [rt lane where k o f]
   (when-let [[old new] (observer/take! o 0)]
     (report/reported [rt where (when (some? k) {:key k})]
-      (f (view/replaced-value (.-value ^State old)) (cache/value new)))))
+      (f (view/replaced-value (.-value ^State old)) (cache/value new)))
+    ;; A change has no task of its own if the heap was full when it arrived.
+    (when (task-queues/empty-lane? lane)
+      (Thread/interrupted)
+      (recur rt lane where k o f))))
 
 (defn start!
   "Starts and returns a watch that calls `(f old new)` for each change to the handle `h`. Exceptions are reported
@@ -31,7 +35,7 @@
   (let [rt   (.-rt cache)
         lane (task-queues/lane (:pool rt))]
     ;; A full lane already has a task for every queued change.
-    (Watch. (handle/pin! h h (fn [o] (task-queues/offer! lane (fn [] (call! rt where k o f)))) timeout-ms)
+    (Watch. (handle/pin! h h (fn [o] (task-queues/offer! lane (fn [] (call! rt lane where k o f)))) timeout-ms)
             lane)))
 
 (defn stop!

@@ -8,6 +8,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.failures :as failures]
             [quorate.impl.futures :as futures]
             [quorate.impl.kv.barriers :as barriers]
             [quorate.impl.kv.ranges :as ranges]
@@ -20,7 +21,7 @@
             [quorate.impl.threads.runner :as runner])
   (:import (java.util Base64)
            (java.util.concurrent CompletableFuture)
-           (java.util.concurrent.atomic AtomicLong)))
+           (java.util.concurrent.atomic AtomicBoolean AtomicLong)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -121,9 +122,12 @@
 (defn- deliver! [rt number coder f {:keys [events cursor lost?]} previous]
   (let [tell! (fn [event]
                 (when (contains? @(:kv-watches rt) number)
-                  (report/reported [rt :watch] (f (if (map? event) event (watch/event coder event))))))]
+                  (report/reported [rt :watch]
+                    ;; No revision says which changes of several partitions are lost.
+                    (let [event (kv-watches/decoded coder event)]
+                      (f (cond-> event (= :compacted (:type event)) (assoc :oldest 0)))))))]
     (when lost?
-      (tell! {:type :compacted, :oldest 0}))
+      (tell! {:type :compacted}))
     (run! tell! events)
     (when (or lost? (not= cursor previous))
       (tell! {:type :cursor, :cursor cursor}))))
@@ -132,6 +136,7 @@
   "A function that has the batches of the watch `number` delivered to `f`, one at a time, on the watches thread."
   [rt selected number coder f cursor lost?]
   (let [calls    (AtomicLong.)
+        taking   (AtomicBoolean.)
         state    (volatile! {:cursor cursor, :lost? lost?})
         take-one (fn []
                    (try
@@ -142,16 +147,23 @@
                          (report/report! rt :watch e nil))
                        (vswap! state assoc :failing? true)
                        nil)))
+        step     (fn []
+                   ;; The engine hands out a batch only once, so it is lost if the heap has no room for it.
+                   (let [missed? (or (:lost? @state) (.getAndSet taking true))
+                         batch   (take-one)]
+                     (if batch
+                       (do (deliver! rt number coder f (update batch :lost? #(or % missed?)) (:cursor @state))
+                           (vreset! state {:cursor (:cursor batch)}))
+                       (vswap! state assoc :lost? missed?))
+                     (.set taking false)
+                     (:more? batch)))
         run      (fn []
-                   (let [seen  (.get calls)
-                         batch (take-one)]
-                     (when batch
-                       (deliver! rt number coder f (update batch :lost? #(or % (:lost? @state))) (:cursor @state))
-                       (vreset! state {:cursor (:cursor batch)}))
-                     (when (or (:more? batch) (not (.compareAndSet calls seen 0)))
-                       (recur))))]
+                   (let [seen (.get calls)]
+                     (when (or (failures/patiently step) (not (.compareAndSet calls seen 0)))
+                       (recur))))
+        start    #(runner/offer! (:watches rt) run)]
     (fn []
-      (when (and (zero? (.getAndIncrement calls)) (not (runner/offer! (:watches rt) run)))
+      (when (and (zero? (.getAndIncrement calls)) (not (failures/patiently start)))
         (.set calls 0)))))
 
 (defn- tick! [rt number]

@@ -6,6 +6,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.failures :as failures]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.per-node :refer [defstate]]
@@ -29,9 +30,12 @@
   (loop [taken []]
     (if (.hasRemaining in) (recur (conj taken (take-one in))) taken)))
 
-(defn- tell! [rt id message]
+(defn- tell!
+  "No notice is sent twice, so this waits for room in the heap."
+  [rt id message]
   (when-let [f (.get (listeners rt) id)]
-    (runner/guarded "Failed to notify a lock's waiter." (f message))))
+    (let [call #(f message)]
+      (runner/guarded "Failed to notify a lock's waiter." (failures/patiently call)))))
 
 (defn- holder! [rt ^ByteBuffer in]
   (let [ids    (mapv (fn [_] (.getLong in)) (range (.getInt in)))

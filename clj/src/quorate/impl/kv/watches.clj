@@ -9,6 +9,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.failures :as failures]
             [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
@@ -76,13 +77,23 @@
   []
   (Queue. (ArrayDeque.) 0 -1 false))
 
+(defn decoded
+  "The `event` of a watch as a map. A change for which the heap has no room becomes a gap."
+  [coder event]
+  (if (map? event)
+    event
+    (try
+      (watch/event coder event)
+      (catch OutOfMemoryError _
+        (failures/patiently (fn [] {:type :compacted, :oldest (inc (watch/revision-of event))}))))))
+
 (defn- drain!
   "Calls `f` with the events in `q`, until that is empty or the watch has ended."
   [rt watch q coder f]
   (loop []
     (when-let [event (and (contains? @(:kv-watches rt) watch) (take! q))]
       (report/reported [rt :watch]
-        (f (if (map? event) event (watch/event coder event))))
+        (f (decoded coder event)))
       (recur))))
 
 (defn- deliverer
@@ -90,11 +101,14 @@
   [[kv-op/others]]."
   [rt watch coder others f]
   (let [q     (queue)
-        fixed (backlogs/generous-bound rt)]
+        fixed (backlogs/generous-bound rt)
+        ;; Once the queue is busy, nobody else empties it, so a full heap must not stop either step.
+        drain #(drain! rt watch q coder f)
+        start #(runner/offer! (:watches rt) (fn [] (failures/patiently drain)))]
     (fn [^bytes event]
       (when (watch/concerns? others event)
         (if (put! q event)
-          (runner/offer! (:watches rt) (fn [] (drain! rt watch q coder f)))
+          (failures/patiently start)
           (backlogs/grew! q (alength event) fixed))))))
 
 (defn- merged

@@ -1,9 +1,9 @@
 (ns quorate.impl.machine.progress
   "Reports the progress of long operations to a `:progress-fn`."
-  (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec :as codec]
+  (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.engine :as engine]
+            [quorate.impl.failures :as failures]
             [quorate.impl.futures :as futures])
   (:import (clojure.lang ExceptionInfo)
            (java.io InputStream OutputStream)
@@ -27,9 +27,10 @@
       (fn [progress]
         (when-not @failed?
           (try (f progress)
-               (catch Exception e
+               (catch Throwable t
                  (vreset! failed? true)
-                 (log/warn e "The :progress-fn threw an exception and will not be called again."))))))))
+                 (failures/log! "quorate.impl.machine.progress" :warn t
+                                "The :progress-fn threw an exception and will not be called again."))))))))
 
 (defn follow!
   "Calls `f` with the progress of `handle` until `work` is complete or the session is closed."

@@ -6,6 +6,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.engine :as engine]
+            [quorate.impl.failures :as failures]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests]
@@ -42,7 +43,7 @@
 
 (defn- report! [rt failure message data]
   (let [error (errors/error :raft/state-machine (str message " Cause: " (machine/said failure)) data failure)]
-    (log-queue/later (log/error failure (str (:name rt) ": " (ex-message error))))
+    (log-queue/later (failures/log-error! failure (str (:name rt) ": " (ex-message error))))
     (report/notify! rt :migrate error data)))
 
 (defn change!

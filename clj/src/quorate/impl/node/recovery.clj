@@ -10,6 +10,7 @@
             [quorate.impl.codec.records]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.engine :as engine]
+            [quorate.impl.failures :as failures]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.past :as past]
@@ -105,7 +106,8 @@
     (loading/hide! rt cause)
     (set-failing! rt cause))
   (loop [failure error, pause-ms first-pause-ms]
-    (log-queue/later (log/error failure (str (:name rt) " has not applied entry " (.-index ^Entry entry) ".")))
+    (log-queue/later
+     (failures/log-error! failure (str (:name rt) " has not applied entry " (.-index ^Entry entry) ".")))
     (gate/await-shut! gate pause-ms)
     (let [outcome (when-not (gate/shut? gate) (attempt! rt entry))]
       (cond

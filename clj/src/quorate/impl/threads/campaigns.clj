@@ -8,8 +8,7 @@
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io Closeable)))
+  (:import (java.io Closeable)))
 
 (set! *warn-on-reflection* true)
 
@@ -78,7 +77,10 @@
   (when (try
           (lead-once! campaign)
           true
-          (catch ExceptionInfo e
+          ;; The campaign was closed while it waited for its role.
+          (catch InterruptedException _
+            false)
+          (catch Throwable e
             (when-not (errors/closed? e)
               (report/report! rt :lead e))
             (not (or (errors/closed? e) (= :raft/denied (:error (ex-data e)))))))

@@ -1,6 +1,6 @@
 (ns quorate.impl.threads.report
   "Reports errors in users' functions: to the log, to the user's `:error-fn`, and in the status."
-  (:require [clojure.tools.logging :as log]
+  (:require [quorate.impl.failures :as failures]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -10,12 +10,20 @@
 
 (def ^:private ^:const quiet-ns "Minimum time between two log lines about frequent failures." 10000000000)
 
+(defn- key-text
+  "A watch's key can be any object."
+  [key]
+  (try
+    (binding [*print-length* 32, *print-level* 8] (pr-str key))
+    (catch Throwable _
+      (.getName (class key)))))
+
 (defn- sentence [{:keys [key index id], ::keys [subject]} where ^Throwable error]
   (str "Error in " where
        (cond subject     (str " " subject)
-             (some? key) (str " " (pr-str key)))
+             (some? key) (str " " (key-text key)))
        (when (some? id) (str " at entry " index ", id " id))
-       ": " (or (ex-message error) (.getName (class error)))))
+       ": " (failures/said error)))
 
 ;; ------------------------------------------------------------------------------------------------- how often
 
@@ -43,7 +51,7 @@
   (try
     (error-fn report)
     (catch Throwable t
-      (log/error t ":error-fn threw."))))
+      (failures/log-error! t ":error-fn threw."))))
 
 (defn reporter
   "The part of a runtime that [[report!]] needs. Each `:where` has its own share of the lane, so that a flood of one
@@ -70,7 +78,7 @@
     :ended (tell! error-fn report)))
 
 (defn- warn! [message]
-  (log/warn message))
+  (failures/log! "quorate.impl.threads.report" :warn nil message))
 
 (defn- tell-all!
   "Keeps the failure for the status, with `more`, and passes it to `:error-fn`."
@@ -83,6 +91,14 @@
     (when-let [error-fn (:error-fn (:config rt rt))]
       (pass-on! rt error-fn report full!))
     nil))
+
+(defmacro ^:private contained
+  "Evaluates `body`, which reports `error`. That can still fail on a full heap, which must not end the caller's thread."
+  [error & body]
+  `(try
+     ~@body
+     (catch Throwable _#
+       (failures/log-error! ~error "A failure could not be passed to :error-fn."))))
 
 (defn report!
   "Reports that a user's function failed: logs it, keeps it for `:last-error` of the status, and calls the
@@ -98,22 +114,25 @@
   or nil, whose `::subject` or else `:key` appears in the message. Returns nil; never throws and never blocks."
   ([rt where error] (report! rt where error nil))
   ([rt where ^Throwable error data]
-   (when-not (gate/refusal? error)
-     (let [message (sentence data where error)]
-       (log/error error message)
-       (tell-all! rt where error data message nil warn!)))))
+   (contained error
+     (when-not (gate/refusal? error)
+       (let [message (sentence data where error)]
+         (failures/log-error! error message)
+         (tell-all! rt where error data message nil warn!))))))
 
 (defn notify!
   "Like [[report!]], for an `error` that the caller logs."
   [rt where error data]
-  (when-not (gate/refusal? error)
-    (tell-all! rt where error data (sentence data where error) nil warn!)))
+  (contained error
+    (when-not (gate/refusal? error)
+      (tell-all! rt where error data (sentence data where error) nil warn!))))
 
 (defn warning!
   "Like [[report!]], for an `error` whose message says it all: logs that as a warning, without a stack trace."
   [rt where error data]
-  (warn! (ex-message error))
-  (tell-all! rt where error data (ex-message error) nil warn!))
+  (contained error
+    (warn! (ex-message error))
+    (tell-all! rt where error data (ex-message error) nil warn!)))
 
 (defn often
   "A function `(fn [where error data])` like [[report!]], for failures that may happen with each entry: it logs one line
@@ -122,17 +141,18 @@
   ([rt] (often rt (fn [] (System/nanoTime)) #(log-queue/later (%))))
   ([rt clock] (often rt clock (fn [f] (f))))
   ([rt clock write]
-   (let [failures (counter clock)
-         unheard  (counter clock)]
+   (let [failed  (counter clock)
+         unheard (counter clock)]
      (fn [where ^Throwable error data]
-       (let [message (sentence data where error)
-             counts  (counted! failures)]
-         (when-let [line (line message counts)]
-           (write #(log/error error line)))
-         (tell-all! rt where error data message (select-keys counts [:count])
-                    (fn [message]
-                      (when-let [line (line message (counted! unheard))]
-                        (write #(warn! line))))))))))
+       (contained error
+         (let [message (sentence data where error)
+               counts  (counted! failed)]
+           (when-let [line (line message counts)]
+             (write #(failures/log-error! error line)))
+           (tell-all! rt where error data message (select-keys counts [:count])
+                      (fn [message]
+                        (when-let [line (line message (counted! unheard))]
+                          (write #(warn! line)))))))))))
 
 (defmacro reported
   "Evaluates `body` and returns its value. If it throws, calls [[report!]] with `rt`, `where` and `data`, and returns

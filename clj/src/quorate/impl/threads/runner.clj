@@ -5,6 +5,7 @@
   their capacity."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.failures :as failures]
             [quorate.impl.futures :as futures]
             [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.lang Thread$Builder)
@@ -20,8 +21,7 @@
   `(try
      ~@body
      (catch Throwable t#
-       (log/error t# ~what)
-       nil)))
+       (failures/log-error! t# ~what))))
 
 (defn daemons
   "A builder of daemon threads named `thread-name`."
@@ -88,7 +88,7 @@
     (catch Throwable t
       ;; Timers outlive their node.
       (when-not (errors/closed? t)
-        (log/error t "A timer's task threw.")))))
+        (failures/log-error! t "A timer's task threw.")))))
 
 (defn later!
   "Calls `f` after `ms` on another thread, and logs what it throws. Returns a CompletableFuture of nil, which completes
@@ -108,7 +108,7 @@
 
 (defn- started [thread-name capacity meanwhile]
   (Runner/start thread-name (int capacity) meanwhile
-                (fn [t] (log/error t "A callback threw."))
+                (fn [t] (failures/log-error! t "A callback threw."))
                 (fn [] (log/warn (str Runner/HELD_UP_MAX " functions on " thread-name
                                       " are blocked; further ones wait until one of them returns.")))))
 

@@ -69,7 +69,16 @@
     (catch RejectedExecutionException e
       (log/trace e "A task was submitted after shutdown.")
       (.set ^AtomicBoolean (.-running lane) false)
-      false)))
+      false)
+    ;; No thread could be started. The next task tries again.
+    (catch OutOfMemoryError e
+      (.set ^AtomicBoolean (.-running lane) false)
+      (throw e))))
+
+(defn empty-lane?
+  "True if no task waits in `lane`. One may be running."
+  [^Lane lane]
+  (.isEmpty ^LinkedBlockingQueue (.-tasks lane)))
 
 (defn offer!
   "Queues `task`, a function without arguments. Returns `:taken`, `:full`, or `:ended` if the pool is shut down; never
