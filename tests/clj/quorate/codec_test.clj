@@ -255,6 +255,14 @@
   (is (= :raft/unreadable (:error (refusal (doto (java.util.HashSet.) (.add 1) (.add (int 1)))))))
   (is (= :raft/unreadable (:error (refusal (hash-set Double/NaN (Double/valueOf "NaN")))))))
 
+;; It used to be converted to base64 first, which could exhaust the heap.
+(deftest a-large-array-within-a-value-is-refused-before-it-is-copied
+  (let [^com.sun.management.ThreadMXBean threads (java.lang.management.ManagementFactory/getThreadMXBean)
+        value  {:image (byte-array 20000000)}
+        before (.getCurrentThreadAllocatedBytes threads)]
+    (is (= :raft/too-large (:error (refusal value))))
+    (is (< (- (.getCurrentThreadAllocatedBytes threads) before) 10000000))))
+
 (deftest sorted-keys-that-no-reader-can-compare-are-refused
   (is (= :raft/unreadable (:error (refusal (assoc {{0 0} 0} (sorted-map "" 0) 0)))))
   (let [comparable {(sorted-map "a" 0) 0, {"b" 0} 0}]
@@ -301,8 +309,7 @@
   (testing "what would make replicas differ is refused"
     (is (thrown-with-msg? ExceptionInfo #"comparator" (via-file {:a (sorted-map-by > 1 2)})))
     (doseq [kind [(priority-map :a 2 :b 1) (java.util.LinkedHashMap. {:a 1}) (java.util.TreeSet. [2 1])]]
-      (is (thrown-with-msg? ExceptionInfo #"at \[:a 0\]; it would lose its order" (via-file {:a [kind]})))
-      (is (= kind (there-and-back kind)) "in an entry it is the same for every node"))
+      (is (thrown-with-msg? ExceptionInfo #"at \[:a 0\]; it would lose its order" (via-file {:a [kind]}))))
     (is (= {:a {:b 1}} (via-file {:a (java.util.HashMap. {:b 1})}) (via-file {:a (LazyMap. identity {:b 1})})))
     (is (thrown-with-msg? ExceptionInfo #"read back" (via-file (hash-set Double/NaN (Double/valueOf "NaN")))))))
 

@@ -189,11 +189,15 @@ public final class EdnWriter extends TextSink {
         }
     }
 
-    private void string(String text) {
-        // Checks very long texts before allocating memory for them.
-        if (text.length() > limit) {
+    /** Refuses a part of at least {@code bytes} before memory is allocated for it, if that alone exceeds the limit. */
+    public void expect(long bytes) {
+        if (bytes > limit) {
             throw others.tooLarge(limit);
         }
+    }
+
+    private void string(String text) {
+        expect(text.length());
         quoted(text);
     }
 

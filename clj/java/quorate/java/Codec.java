@@ -232,7 +232,8 @@ public interface Codec<T> {
 
     /**
      * Stores values as Clojure data instead of bytes, as do the codecs derived from this one. {@link Edn} lists the
-     * types. Called directly, it converts to and from EDN text in UTF-8, with maps and sets in no particular order.
+     * types. Called directly, it converts to and from EDN text in UTF-8. A sorted map or set in natural order comes
+     * back sorted, one with a comparator is refused, and the others come back in no particular order.
      * The state of a {@link ReplicatedState} keeps the classes and the order of the JDK's usual collections.
      *
      * @return the codec

@@ -1,6 +1,7 @@
 package quorate.java;
 
 import clojure.lang.IFn;
+import java.util.function.Supplier;
 
 /**
  * Converts between values and EDN text, the notation of keys in {@link KvStore#edn}. Nothing is ever evaluated.
@@ -12,7 +13,10 @@ import clojure.lang.IFn;
 public final class Edn {
     private static final IFn READ = Clj.function("quorate.impl.codec", "read-text");
     private static final IFn WRITE = Clj.function("quorate.impl.codec", "text-bytes");
+    private static final IFn WRITE_ANY_ORDER = Clj.function("quorate.impl.codec", "text-bytes-in-any-order");
     private static final IFn KEYWORD = Clj.function("clojure.core", "keyword");
+
+    private static final ScopedValue<Boolean> ANY_ORDER = ScopedValue.newInstance();
 
     private Edn() {}
 
@@ -35,7 +39,7 @@ public final class Edn {
      * @param value null, a string, number, boolean, keyword, UUID, URI, byte array or {@code java.time} value, or a
      *     list, set or map of these
      * @return text that {@link #read} accepts
-     * @throws QuorateException if the value contains another type
+     * @throws QuorateException if the value contains another type, or a sorted map or set with a comparator
      */
     public static String write(Object value) {
         return Bytes.text(print(value));
@@ -69,7 +73,17 @@ public final class Edn {
     }
 
     static byte[] print(Object value) {
-        return (byte[]) Clj.call(() -> WRITE.invoke(value));
+        return (byte[]) Clj.call(() -> (ANY_ORDER.isBound() ? WRITE_ANY_ORDER : WRITE).invoke(value));
+    }
+
+    /** The result of {@code encode}, in which a collection with a comparator loses that instead of being refused. */
+    static Object inAnyOrder(Supplier<Object> encode) {
+        try {
+            return encode.get();
+        } catch (QuorateException refused) {
+            // Only now, so that the usual value costs no binding.
+            return ScopedValue.where(ANY_ORDER, true).call(encode::get);
+        }
     }
 
     /** The value as other processes will read it, sharing nothing mutable with the original. */

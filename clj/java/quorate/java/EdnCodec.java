@@ -19,11 +19,7 @@ record EdnCodec<T>(
 
     /** See {@link Codec#edn}. */
     static Codec<Object> ofData() {
-        return new EdnCodec<>(
-                data -> data instanceof byte[] bytes ? bytes.clone() : data,
-                Edn::copy,
-                UnknownFields.NONE,
-                _ -> OF_STATE);
+        return new EdnCodec<>(Unshared::of, Edn::copy, UnknownFields.NONE, _ -> OF_STATE);
     }
 
     @Override

@@ -150,6 +150,10 @@ public final class QuorateException extends RuntimeException {
         return new QuorateException(Reason.INVALID, ":raft/invalid", null, message, cause);
     }
 
+    static QuorateException unreadable(String message) {
+        return new QuorateException(Reason.INVALID, ":raft/unreadable", null, message, null);
+    }
+
     static QuorateException undecodable(String message) {
         return undecodable(message, null);
     }

@@ -37,6 +37,7 @@ import java.util.Set;
 import java.util.UUID;
 import java.util.function.Function;
 import java.util.function.UnaryOperator;
+import quorate.impl.EdnWriter;
 import quorate.impl.UnknownRecord;
 
 /** Maps Java records to Clojure maps, for {@link Codec#record}. Only declared types are ever instantiated. */
@@ -138,7 +139,12 @@ final class RecordMapper {
     private record ToData<T>(Mapping mapping) implements Function<T, Object> {
         @Override
         public Object apply(T value) {
-            return mapping.write(value);
+            try {
+                return mapping.write(value);
+            } catch (StackOverflowError endless) {
+                throw QuorateException.unreadable("The " + value.getClass().getSimpleName() + " contains itself, or is"
+                        + " nested more than " + EdnWriter.ENTRY_DEPTH_MAX + " deep. Refer to other records by id.");
+            }
         }
     }
 

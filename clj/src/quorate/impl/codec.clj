@@ -87,6 +87,13 @@
   ^bytes [value]
   (writer/text writer/plain value abi/entry-bytes-max nil))
 
+(def in-any-order "See [[writer/in-any-order]]." writer/in-any-order)
+
+(defn text-bytes-in-any-order
+  "[[text-bytes]], but see [[in-any-order]]."
+  ^bytes [value]
+  (writer/text (in-any-order writer/plain) value abi/entry-bytes-max nil))
+
 (defn check-bytes
   "Returns the byte array `value` if it fits into an entry, in which [[format-bytes]] comes first. Throws ex-info
   `:raft/too-large`."

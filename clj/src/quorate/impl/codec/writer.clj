@@ -11,7 +11,7 @@
       #quorate/char 55357           a char that has no EDN form: half of a surrogate pair
       #quorate/date ms              a java.util.Date outside the years that #inst can write
       #quorate/instant \"…Z\"         a java.time.Instant
-      #quorate/sorted-map {…}  #quorate/sorted-set #{…}    with the default comparator
+      #quorate/sorted-map {…}  #quorate/sorted-set #{…}    in natural order; in an entry also Java's
       #quorate/queue […]            a clojure.lang.PersistentQueue
       #my.ns.Rec{…}                 a record
 
@@ -33,7 +33,8 @@
            (java.io OutputStream)
            (java.math BigDecimal BigInteger)
            (java.time Instant)
-           (java.util Base64 Collection Date Iterator List Map SequencedMap SequencedSet Set UUID)
+           (java.util Base64 Collection Comparator Date Iterator List Map SequencedMap SequencedSet Set SortedMap
+                      SortedSet UUID)
            (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Dates EdnWriter EdnWriter$Others LazyMap Refusal Sequences TypedWriter UnknownRecord)))
 
@@ -146,20 +147,29 @@
   (.items out it)
   (.append out close))
 
-(defn- default-comparator? [^clojure.lang.Sorted coll]
-  (identical? RT/DEFAULT_COMPARATOR (.comparator coll)))
+(defn- natural-order?
+  "True if `coll`, which is sorted, is sorted as a `sorted-map` or `sorted-set` is. A priority map is not, whatever its
+  comparator."
+  [coll]
+  (let [natural? #(or (nil? %) (identical? (Comparator/naturalOrder) %))]
+    (cond
+      (instance? SortedMap coll) (natural? (.comparator ^SortedMap coll))
+      (instance? SortedSet coll) (natural? (.comparator ^SortedSet coll))
+      :else                      (and (or (instance? PersistentTreeMap coll) (instance? PersistentTreeSet coll))
+                                      (identical? RT/DEFAULT_COMPARATOR (.comparator ^clojure.lang.Sorted coll))))))
 
-(defn- sorted-tag
-  "The tag of a sorted collection, nil for other collections. A collection with a custom comparator is written as an
-  equal, unsorted one; in a snapshot it is refused, because the state machine may depend on the order. A sorted
-  collection that is a key is marked as suspect: the reader compares keys, and its elements may not be comparable."
-  [^EdnWriter out coll ^Class sorted-class tag]
-  (when (sorted? coll)
+(defn- write-sorted-tag
+  "Appends `tag` if `coll` is sorted. Any other order is refused, because an equal collection without it behaves
+  differently; but see [[in-any-order]]. A sorted collection that is a key is marked as suspect: the reader compares
+  keys, and its elements may not be comparable."
+  [^EdnWriter out tags coll ^String tag]
+  (when (or (sorted? coll) (instance? SortedMap coll) (instance? SortedSet coll))
     (when (.inKey out) (.suspect out))
     (cond
-      (and (instance? sorted-class coll) (default-comparator? coll)) tag
-      (.streams out) (refuse! coll "its comparator cannot be written")
-      :else          (do (.suspect out) nil))))
+      (natural-order? coll) (.append out tag)
+      (:any-order? tags)    (.suspect out)
+      :else                 (refuse! coll (str "its comparator cannot be written; use a plain collection, or "
+                                               add-a-writer)))))
 
 (defn- own-kind?
   "True for a map or set of a class that keeps its own order, or belongs to a library: it would be read back as a
@@ -179,16 +189,14 @@
                     (when (and (.isTyped out) (not (coll? x))) "copy it into a LinkedHashMap or LinkedHashSet, or ")
                     add-a-writer))))
 
-(defn- write-map [^EdnWriter out ^Iterable m]
+(defn- write-map [^EdnWriter out tags m ^Iterable entries]
   (check-kind out m)
-  (when-let [tag (sorted-tag out m PersistentTreeMap "#quorate/sorted-map ")]
-    (.append out ^String tag))
-  (.entries out (.iterator m)))
+  (write-sorted-tag out tags m "#quorate/sorted-map ")
+  (.entries out (.iterator entries)))
 
-(defn- write-set [^EdnWriter out ^Iterable s]
+(defn- write-set [^EdnWriter out tags ^Iterable s]
   (check-kind out s)
-  (when-let [tag (sorted-tag out s PersistentTreeSet "#quorate/sorted-set ")]
-    (.append out ^String tag))
+  (write-sorted-tag out tags s "#quorate/sorted-set ")
   (.append out "#{")
   (.elements out (.iterator s))
   (.append out \}))
@@ -263,18 +271,15 @@
   (cond
     (instance? UnknownRecord x)      (write-unknown-record out x)
     (instance? IRecord x)            (write-record out tags x)
-    (instance? IPersistentMap x)     (write-map out x)
+    (instance? IPersistentMap x)     (write-map out tags x x)
     (instance? IPersistentVector x)  (write-items out "[" (.iterator ^Iterable x) "]")
-    (instance? IPersistentSet x)     (write-set out x)
+    (instance? IPersistentSet x)     (write-set out tags x)
     (instance? PersistentQueue x)    (write-items out "#quorate/queue [" (.iterator ^Iterable x) "]")
     (and (instance? Sequential x)
          (instance? IPersistentCollection x)) (write-items out "(" (iterator-of out x) ")")
     (instance? TaggedLiteral x)      (write-tagged out x)
-    (instance? Map x)                (do
-                                       (check-kind out x)
-                                       (.suspect out)
-                                       (.entries out (.iterator (.entrySet ^Map x))))
-    (instance? Set x)                (do (.suspect out) (write-set out x))
+    (instance? Map x)                (do (.suspect out) (write-map out tags x (.entrySet ^Map x)))
+    (instance? Set x)                (do (.suspect out) (write-set out tags x))
     (and (instance? List x)
          (not (instance? clojure.core.Eduction x))) (do (when (.inKey out) (.suspect out))
                                                          (write-items out "[" (.iterator ^List x) "]"))
@@ -284,6 +289,10 @@
   (when gate (gate x))
   (.. out (append \#) (append (str tag)) (append \space)
       (quoted (or (write x) (refuse! x "its text reads back as something else")))))
+
+(defn- write-bytes [^EdnWriter out ^bytes x]
+  (.expect out (alength x))
+  (.. out (append "#quorate/bytes \"") (append (.encodeToString (Base64/getEncoder) x)) (append \")))
 
 (defn- write-other
   "Appends `x`, of a type that EdnWriter does not know."
@@ -296,9 +305,7 @@
     (instance? UUID x)      (.. out (append "#uuid \"") (append (str x)) (append \"))
     (instance? Date x)      (write-date out x)
     (instance? Instant x)   (.. out (append "#quorate/instant \"") (append (str x)) (append \"))
-    (bytes? x)              (.. out (append "#quorate/bytes \"")
-                                (append (.encodeToString (Base64/getEncoder) ^bytes x))
-                                (append \"))
+    (bytes? x)              (write-bytes out x)
     (coll? x)               (write-collection out tags x)
     :else                   (if-let [type (jdk-types/type-of x)]
                               (write-jdk-type out gate type x)
@@ -422,8 +429,15 @@
    (let [tags (reader/tags readers strict?)]
      {:tags    tags
       :others  (others tags (not-empty writers) gate)
+      :lenient (others (assoc tags :any-order? true) (not-empty writers) gate)
       :written (vec (keys writers))
       :java?   (boolean (some #(instance? TypedWriter %) (vals writers)))})))
+
+(defn in-any-order
+  "`types` that write a collection with a comparator as an equal, unsorted one, for a value that it is too late to
+  refuse."
+  [types]
+  (assoc types :others (:lenient types)))
 
 (def plain
   "The built-in types."
@@ -455,9 +469,9 @@
 
 (defn stream!
   "Writes `x` as EDN text of any length in UTF-8 to `stream`, a java.io.OutputStream; if `typed?`, with the tags of
-  `quorate.impl.codec.typed`. Stricter than [[text]]: it refuses sorted collections with a custom comparator, and other
-  maps and sets that would lose their order. Returns true if only reading the text can show whether it is readable; then
-  the caller must do that. Throws ex-info `:raft/unreadable`, and exceptions of the stream."
+  `quorate.impl.codec.typed`. Stricter than [[text]]: it also refuses maps and sets that would lose their
+  insertion order. Returns true if only reading the text can show whether it is readable; then the caller must do that.
+  Throws ex-info `:raft/unreadable`, and exceptions of the stream."
   [types typed? x ^OutputStream stream]
   (let [out (EdnWriter/streaming stream (:others types) (boolean typed?))]
     (write! types out x)

@@ -150,7 +150,7 @@
     (hash (mapv class-name [result (ex-cause result)]))
     (try
       ;; Encoding is bounded, so it rejects infinite results before they are hashed.
-      (codec/encode types result)
+      (codec/encode (codec/in-any-order types) result)
       (state-hash result writers version)
       (catch Exception _ (hash (class-name result))))))
 

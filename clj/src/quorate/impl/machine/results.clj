@@ -34,13 +34,15 @@
      :data    (if (portable? types data) data (select-keys data [:error]))}))
 
 (defn- encode-exception [types t]
-  (let [chain (into [] (comp (take-while some?) (take causes-max) (map #(describe types %))) (iterate ex-cause t))]
+  (let [types (codec/in-any-order types)
+        chain (into [] (comp (take-while some?) (take causes-max) (map #(describe types %))) (iterate ex-cause t))]
     (-> (wire/sink) (wire/u8! exception-format) (wire/raw! (codec/encode types chain)) wire/built)))
 
 (def ^:private applied "The entry was applied, so do not submit it again, but ")
 
 (defn encode
-  "The payload for the `result` of the entry at `index`, or of whatever else has `happened`, the start of a sentence."
+  "The payload for the `result` of the entry at `index`, or of whatever else has `happened`, the start of a sentence.
+  An entry has taken effect, so the `types` for its result should be [[codec/in-any-order]]."
   (^bytes [types index result] (encode types index result applied))
   (^bytes [types index result happened]
    (try
@@ -90,7 +92,7 @@
 (defn batch
   "A Batch that sends results to the engine of a member."
   [{:keys [handle config]}]
-  (let [types (codec/machine-types config)
+  (let [types (codec/in-any-order (codec/machine-types config))
         out   (volatile! nil)
         since (long-array 1)]
     (reify Batch
