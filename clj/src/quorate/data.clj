@@ -10,7 +10,7 @@
     `[:users 42]`, and a set has one per element.
   - **`@`** reads the local cache. It never blocks and reflects this process's own writes. `(deref ref ms default)` is
     a linearizable read that returns `default` on timeout. [[staleness]] bounds the age of the cache. After a client has
-    failed, `@` returns the last value, or throws with `:throw-when-failed?`; see `quorate.kv/connect`.
+    failed, `@` throws; see `quorate.kv/connect`.
   - **`swap!`**, `reset!`, `compare-and-set!` and the like block until the change commits. They use optimistic
     concurrency: the function is retried if anything it read has changed. In a map, only the entries it accessed can
     conflict.
@@ -18,8 +18,8 @@
     Changes that are concurrent, or arrive faster than a watch handles them, may be coalesced. Watches follow the cache:
     the first old value is what `@` shows when the watch is added, so the first change may be a write that had already
     been acknowledged to another process. To exclude those, call `(deref ref ms default)` first.
-  - **Validators** reject this process's changes, as in Clojure. In [[dosync]], the entries that they read can conflict
-    too, so use it for a rule that spans entries. Invalid changes by other processes are reported to `:error-fn`.
+  - **Validators** reject this process's changes, as in Clojure. The entries that they read can conflict too, so a
+    rule may span entries. Invalid changes by other processes are reported to `:error-fn`.
   - **`.close`** stops a reference's watches. The cache is freed soon after the last reference is closed; see also
     [[delete!]]. A closed reference still works, but may have to load the structure again.
   - In a **partitioned** store, each map or set must be within one partition; otherwise opening it fails with
@@ -33,7 +33,8 @@
       :ttl-ms n            a TTL: each entry expires n ms after its last write
       :while-alive? true   ephemeral keys: each entry is deleted when the process that wrote it ends
 
-  The other expiry options of `quorate.kv/put!` apply to each entry in the same way.
+  The other expiry options of `quorate.kv/put!` apply to each entry in the same way. Without any, an update keeps the
+  expiry of an entry, and `reset!` makes the entries that it changes permanent.
 
   Options belong to the reference, not to the stored data. To fence writes with a lock, use [[dosync]].
 
@@ -68,7 +69,7 @@
   [opts]
   (let [expiry (write-options/expiry opts)]
     (write-options/check-expiry expiry)
-    expiry))
+    (or expiry (when (false? (:keep-ttl? opts)) {:keep-ttl? false}))))
 
 (defn- checked [function known opts]
   (when (and (map? opts) (contains? opts :while))
@@ -228,10 +229,10 @@
 
   A transaction that writes is always strictly serializable. For the others, c is:
 
-      :prefer-linearizable   the default. Strictly serializable while this process has a leader. After a second without
-                             one, or :timeout-ms without its reply, the answer comes from the cache and may be stale
-      :linearizable          strictly serializable, or ex-info :raft/unavailable in an outage
+      :linearizable          the default. Strictly serializable, or ex-info :raft/unavailable in an outage
       :lease                 the same, but relies on the leader's lease, like a read of `quorate.kv`
+      :prefer-linearizable   strictly serializable while this process has a leader. After a second without one, or
+                             :timeout-ms without its reply, the answer comes from the cache and may be stale
       :local                 a snapshot of the cache, without network traffic. It may be stale, and across partitions it
                              may have part of another transaction
 

@@ -31,6 +31,8 @@
 
 (use-fixtures :once (stale/fixture {}))
 
+(def ^:private fallback {:consistency :prefer-linearizable})
+
 (defn- unconfirmed [store]
   (:unconfirmed-transactions (raft/status store) 0))
 
@@ -288,11 +290,11 @@
       (is (true? (deref (future (doto lock .lock .unlock) true) 30000 :waits))))
     (is (empty? @answered))))
 
-(deftest an-interrupted-thread-can-read-and-stays-interrupted
+(deftest an-interrupted-thread-can-read-with-a-fallback-and-stays-interrupted
   (let [store (:client *stores*)
         a     (d/atom store :interrupted 1)]
     (.interrupt (Thread/currentThread))
-    (is (= [1 true 0] [(d/dosync store @a) (Thread/interrupted) (unconfirmed store)]))))
+    (is (= [1 true 0] [(d/dosync [store fallback] @a) (Thread/interrupted) (unconfirmed store)]))))
 
 (deftest an-unknown-level-is-refused
   (is (str/includes? (:message (failure (d/dosync [*writer* {:consistency :strong}] 1)))
@@ -301,35 +303,38 @@
 
 ;; ------------------------------------------------------------------------------------------------------- outages
 
-(deftest in-an-outage-only-the-default-and-local-levels-answer
+;; By default, a client used to answer that a revoked permission still held.
+(deftest in-an-outage-the-cache-answers-only-on-request
   (with-open [cluster (clusters/start 3 support/config)]
     (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["a"]})]
-          strict (qt/client cluster {:servers ["a"], :transaction-consistency :linearizable})
+          usual  (qt/client cluster {:servers ["a"], :transaction-consistency :prefer-linearizable})
           atoms  (mapv #(d/atom % :n 0) stores)
           short  (mapv #(d/atom % :n 0 {:timeout-ms 200}) stores)
-          third  (d/atom strict :n)
+          third  (d/atom usual :n)
           grants (mapv #(locks/acquire!! % :lock {:permits 2}) stores)
           read   (fn [store a opts] (outcome #(d/dosync [store opts] @a)))]
       (qt/partition! cluster "a")
       (eventually #(= 1 (outcome (fn [] (kv/put!! (qt/node cluster "b") :n 1 {:timeout-ms 2000}) 1))))
       (doseq [[store a short grant] (map vector stores atoms short grants)]
         ;; These would not finish if each waited for the command timeout, or even for a second.
-        (is (= (repeat 200 0) (awaited (future (vec (repeatedly 200 #(read store a nil)))))))
+        (is (= (repeat 200 0) (awaited (future (vec (repeatedly 200 #(read store a fallback)))))))
         (is (= [0 200] [(read store a {:consistency :local}) (unconfirmed store)]))
         (is (str/includes? (raft/metrics store) "\nquorate_unconfirmed_transactions_total 200\n"))
         (is (= (repeat 4 :raft/unavailable)
-               [(read store a {:consistency :linearizable, :timeout-ms 200})
+               [(read store a {:timeout-ms 200})
                 (read store a {:while grant, :timeout-ms 200})
-                (outcome #(d/dosync [store {:consistency :linearizable, :timeout-ms 200}] (refuse-zero @a)))
+                (outcome #(d/dosync [store {:timeout-ms 200}] (refuse-zero @a)))
                 (outcome #(swap! short refuse-zero))]))
         (is (= :raft/unreadable (outcome #(reset! short inc))) "a failure that depends on no read needs no quorum"))
-      (is (= [:raft/unavailable 0] [(read strict third {:timeout-ms 200}) (read strict third {:consistency :local})]))
+      (is (= [0 :raft/unavailable]
+             [(read usual third nil) (read usual third {:consistency :linearizable, :timeout-ms 200})]))
       (qt/heal! cluster)
       (doseq [[store a] (map vector stores atoms)]
-        (is (eventually #(let [before (unconfirmed store)] (= [1 before] [(read store a nil) (unconfirmed store)])))))
+        (is (eventually #(let [before (unconfirmed store)]
+                           (= [1 before] [(read store a fallback) (unconfirmed store)])))))
       (doseq [[store a] (map vector stores atoms)]
         (kv/close store)
-        (is (= [1 :raft/shutdown] [(read store a nil) (read store a {:consistency :linearizable})]))))))
+        (is (= [1 :raft/shutdown] [(read store a fallback) (read store a nil)]))))))
 
 (deftest a-pause-of-the-reader-is-no-outage
   (let [store  (:client *stores*)
@@ -337,21 +342,26 @@
         await! @#'confirmation/await!
         pause  (delay (Thread/sleep 2200))]
     (with-redefs [confirmation/await! (fn [future ms] (if (realized? pause) (await! future ms) @pause))]
-      (is (= [1 0] [(d/dosync [store {:timeout-ms 2000}] @a) (unconfirmed store)])))))
+      (is (= [1 0] [(d/dosync [store (assoc fallback :timeout-ms 2000)] @a) (unconfirmed store)])))))
 
 (deftest a-dead-partition-affects-only-its-own-readers
   (with-open [cluster (clusters/start 3 (assoc support/config :replicas 1, :split-at [[:m]]))]
     (run! deref [(kv/move! (qt/node cluster "a") 1 ["a"]) (kv/move! (qt/node cluster "a") 2 ["c"])])
     (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["a"]})]
-          atoms  (mapv (fn [store] [(d/atom store [:a] 1) (d/atom store [:z] 2)]) stores)]
+          atoms  (mapv (fn [store] [(d/atom store [:a] 1) (d/atom store [:z] 2)]) stores)
+          maps   (mapv #(d/map (second stores) %) [:b :y])]
       (testing "until then, a transaction returns current maps of partitions in which it does not write"
-        (let [store (second stores), near (d/map store :b), far (d/map store :y)]
+        (let [store (second stores), [near far] maps]
           (dotimes [i 20]
             (kv/txn!! (qt/node cluster "c") {:then [[:put [:b :n] i] [:put [:y :n] i]]})
             (is (= [{:n i, :mine i} {:n i}] (d/dosync store [(swap! near assoc :mine i) @far]))))))
       (qt/kill! cluster "c")
-      (doseq [[store [near far] opts] (map vector stores atoms [nil {:timeout-ms 1500}])]
+      (doseq [[store [near far] opts] (map vector stores atoms [fallback (assoc fallback :timeout-ms 1500)])]
         (is (= (repeat 200 2) (awaited (future (vec (repeatedly 200 #(d/dosync [store opts] @far)))))))
         (is (= [1 200] [(d/dosync store @near) (unconfirmed store)]))
         (is (= :raft/unavailable (outcome #(d/dosync [store {:timeout-ms 200}] (+ @near @far)))))
-        (is (= 3 (d/dosync [store {:consistency :local}] (+ @near @far))))))))
+        (is (= 3 (d/dosync [store {:consistency :local}] (+ @near @far)))))
+      (testing "a transaction that has committed does not return such a map as current"
+        (let [[near far] maps
+              [written unknown] (d/dosync [(second stores) {:timeout-ms 3000}] [(swap! near assoc :mine :last) @far])]
+          (is (= [:last :raft/no-result] [(:mine written) (outcome #(:n unknown))])))))))

@@ -245,6 +245,43 @@
   (is (= 2 (d/add!! (d/atom *store* :window 0 {:ttl-ms 9000000, :keep-ttl? true}) 1)))
   (is (<= (:ttl-ms (kv/ttl!! *store* :window)) 700000)))
 
+(defn- expires? [k] (contains? (kv/ttl!! *store* k) :ttl-ms))
+
+;; An update through a reference without an expiry used to make a login session permanent.
+(deftest an-update-keeps-the-expiry-and-a-replacement-does-not
+  (let [k [:expiring :k]]
+    (with-open [^Closeable a     (d/atom *store* k)
+                ^Closeable m     (d/map *store* :expiring)
+                ^Closeable named (d/map *store* :expiring {:keep-ttl? false})]
+      (doseq [[kept? writes] {true  [#(swap! a inc) #(swap-vals! a inc) #(compare-and-set! a 1 2)
+                                     #(some-> (d/add! a 1) deref) #(swap! m update :k inc) #(swap! m assoc :k 2)
+                                     #(swap! m update-vals inc) #(compare-and-set! m {:k 1} {:k 2})]
+                              false [#(reset! a 2) #(reset-vals! a 2) #(reset! m {:k 2}) #(swap! named update :k inc)
+                                     #(do (reset! a 1) (swap! a inc))
+                                     #(do (swap! m dissoc :k) (swap! m assoc :k 2))
+                                     #(swap! m (fn [m] (-> m (dissoc :k) (assoc :k 1) (update :k inc))))]}
+              [i write] (map-indexed vector writes)
+              run       [#(%) #(d/transact *store* nil %)]]
+        (kv/put!! *store* k 1 {:ttl-ms 600000})
+        (run write)
+        (is (= [2 kept?] [@a (expires? k)]) (str i)))
+      (kv/put!! *store* k 1 {:ttl-ms 600000})
+      (is (= [2 true] [@(d/send a inc) (expires? k)])))))
+
+;; All values used to be encoded first, which could exhaust the heap.
+(deftest an-update-is-refused-as-soon-as-it-is-too-large
+  (with-open [^Closeable m (d/map *store* :oversized)]
+    (let [page    (.repeat "x" (* 1024 1024))
+          encoded (atom 0)
+          value   #(lazy-seq (swap! encoded inc) [page])
+          fill    #(into % (for [i (range 30)] [i (value)]))
+          atoms   (mapv #(d/atom *store* [:oversized-atom %]) (range 30))]
+      (doseq [write [#(swap! m fill) #(deref (d/send m fill)) #(d/dosync *store* (swap! m fill))
+                     #(d/dosync *store* (run! (fn [a] (reset! a (value))) atoms))]]
+        (reset! encoded 0)
+        (is (= [:raft/too-large 8] [(:error (failure (write))) @encoded])))
+      (run! close! atoms))))
+
 (deftest reset-renews-unchanged-entries-that-expire
   (doseq [[open value] [[d/map {:k 1}] [d/set #{:k}]]
           opts         [{} {:ttl-ms 600000}]
@@ -268,7 +305,9 @@
                            (swap! names disj :gone)
                            [seen? @entry]))))
     (is (= {:n 1111} @plain @sorted))
-    (is (:ttl-ms (kv/ttl!! *store* [:views :n])))))
+    (is (expires? [:views :n]))
+    (d/dosync *store* (swap! sorted assoc :new 1) (swap! plain update :new inc))
+    (is (expires? [:views :new]))))
 
 (deftest additions-are-validated-and-do-not-overflow
   (let [stock (d/atom *store* :stock 1 {:validator nat-int?})

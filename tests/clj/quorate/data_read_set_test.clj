@@ -137,20 +137,15 @@
                        (deref a wait-ms nil))))
         kind)))
 
-(deftest a-validator-in-a-transaction-does-not-accept-on-a-stale-cache
+;; Outside a transaction, a map whose validator allowed one booking used to accept two.
+(deftest a-validator-does-not-accept-on-a-stale-cache
   (doseq [[kind store] *stores*
-          [what valid?] {"an entry" #(zero? (:n %)), "all entries" #(<= (count %) 2)}]
-    (is (= ["Invalid reference state" nil] (on-stale store nil (validated valid?) #(d/dosync store (add-mine! %))))
-        (str kind ", " what))))
-
-(deftest a-validator-that-accepts-adds-no-conflict-outside-a-transaction
-  (doseq [[kind store] *stores*
-          [how update!] {"swap!" swap!, "d/send" (comp deref d/send)}]
-    (let [runs (atom 0)]
-      (on-stale store nil (validated #(every? nat-int? (vals %)))
-                (fn [{:keys [m seen]}]
-                  (update! m #(do (swap! runs inc) (seen (assoc % :mine 1))))))
-      (is (= 1 @runs) (str kind ", " how)))))
+          [what valid?] {"an entry" #(zero? (:n %)), "all entries" #(<= (count %) 2)}
+          [how update!] {"swap!"    add-mine!
+                         "d/send"   (fn [{:keys [m seen]}] @(d/send m #(seen (assoc % :mine 1))))
+                         "d/dosync" #(d/dosync store (add-mine! %))}]
+    (is (= ["Invalid reference state" nil] (on-stale store nil (validated valid?) update!))
+        (str kind ", " what ", " how))))
 
 (deftest a-result-that-cannot-be-stored-is-confirmed
   (let [calls (assoc (update-vals unencodable (fn [f] (fn [{:keys [a seen]}] (swap! a (comp f seen)))))

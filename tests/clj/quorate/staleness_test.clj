@@ -126,7 +126,7 @@
       (with-open [leader ^Closeable (l/leader store :role)]
         (is (= :raft/invalid (:error (failure (d/staleness leader)))))))))
 
-(deftest a-failed-client-throws-only-with-the-option
+(deftest a-failed-client-throws-unless-told-otherwise
   ;; After a restore, its structures used to answer from the dead cache with no way to tell.
   (with-open [cluster (qt/cluster 1 config)]
     (let [[file data] (map #(io/file (:directory cluster) %) ["backup" "a"])
@@ -135,9 +135,9 @@
                               store (qt/client cluster (assoc opts :close-fn #(deliver ended true)))]
                           {:store store, :ended ended, :flag (d/atom store :flag :old), :leader (l/leader store :role)
                            :evicted (doto ^Closeable (d/set store :evicted) .close)}))
-          lenient     (connect {})
-          closed      (connect {:throw-when-failed? true})
-          {:keys [store flag evicted leader] :as strict} (connect {:throw-when-failed? true})]
+          lenient     (connect {:throw-when-failed? false, :transaction-consistency :prefer-linearizable})
+          closed      (connect {})
+          {:keys [store flag evicted leader] :as strict} (connect {})]
       (is (= :raft/config (:error (failure (connect {:throw-when-failed? "yes"})))))
       (is (confirmed? flag))
       (kv/close (:store closed))
@@ -148,7 +148,7 @@
       (backup/restore! file data)
       (qt/restart! cluster "a")
       (is (= [true true] (map (comp awaited :ended) [lenient strict])))
-      (testing "by default"
+      (testing "with the options"
         (is (= [:old #{} :old] [@(:flag lenient) @(:evicted lenient) (d/dosync (:store lenient) @(:flag lenient))])))
       (doseq [f (into [#(deref flag) #(deref evicted) #(deref flag 1000 :late) #(d/wait-for flag some? 1000 :late)
                        #(compare-and-set! flag :other :new) #(d/changes flag) #(add-watch flag :w vector)

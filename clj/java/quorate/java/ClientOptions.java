@@ -138,8 +138,8 @@ public final class ClientOptions {
 
     /**
      * Makes shared data throw {@link QuorateException} once this client has failed permanently, because its token was
-     * revoked or the cluster was restored. By default, reads keep returning the last cached values. An outage is not a
-     * failure; see {@link View#staleness} for that.
+     * revoked or the cluster was restored. This is the default; with {@code set("throw-when-failed?", false)}, reads
+     * keep returning the last cached values. An outage is not a failure; see {@link View#staleness} for that.
      *
      * @return this object
      */

@@ -22,7 +22,7 @@ public enum Consistency {
         return this == LINEARIZABLE ? null : options;
     }
 
-    /** The options of a transaction, whose default is another. */
+    /** The options of a transaction, whose default the store may have changed. */
     IPersistentMap explicitOptions() {
         return options;
     }

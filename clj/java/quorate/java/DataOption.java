@@ -52,8 +52,8 @@ public final class DataOption extends Option {
     }
 
     /**
-     * Keeps the expiry of an existing entry, which a write otherwise replaces. The other expiry options then apply only
-     * to a new entry.
+     * Keeps the expiry of an existing entry, even on {@code put} and {@code set}. The other expiry options then apply
+     * only to a new entry.
      *
      * @return the option
      */

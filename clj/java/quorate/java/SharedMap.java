@@ -26,6 +26,9 @@ import java.util.function.Predicate;
  * <p>Every mutator, including those of the views, sees all writes that were acknowledged before it began. Bulk
  * operations such as {@code removeIf} change one entry at a time, unless they run in {@link KvStore#atomically}.
  *
+ * <p>Unless the map was opened with an expiry, {@code put} makes an entry permanent. The other mutators, such as
+ * {@code compute}, {@code merge} and {@code replace}, keep the expiry that it has.
+ *
  * <p>Keys and values must not be null. Two values match if they are equal, or of one class and encoded alike, so a
  * value that was just read matches even without {@code equals}. See {@link Codec#record} for which writes keep the
  * fields that a record does not know.
@@ -119,12 +122,14 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         private final Object written;
         private final boolean onlyIfPresent;
         private boolean derived;
+        private boolean fresh;
 
         Overwrite(String key, V value, boolean onlyIfPresent) {
             super(key);
             this.written = Bytes.write(codec, value);
             this.onlyIfPresent = onlyIfPresent;
             this.derived = Transactions.hasRead(view.ref, storedKey);
+            this.fresh = value != null && !onlyIfPresent;
         }
 
         @Override
@@ -135,7 +140,10 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
             if (onlyIfPresent && absent(entries)) {
                 return entries;
             }
-            return write(entries, Bytes.replacing(codec, stored, written, derived));
+            // A new entry does not inherit the expiry of the one that it replaces.
+            return write(
+                    fresh ? entries.without(storedKey) : entries,
+                    Bytes.replacing(codec, stored, written, derived));
         }
 
         /** Clojure can store nil, which counts as no value. */
@@ -165,6 +173,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         Args.given(value, "value");
         Overwrite overwrite = new Overwrite(key, value, false);
         overwrite.derived = true;
+        overwrite.fresh = false;
         view.swap(overwrite);
     }
 
@@ -342,7 +351,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
     /**
      * Returns the key's value, computing and storing one if it has none. The lookup is confirmed like a transaction
-     * that writes nothing, so by default a cached value is returned in an outage; see {@link KvStore#atomically}.
+     * that writes nothing, so it fails in an outage; see {@link KvStore#atomically}.
      *
      * @param create called at most once; its result is discarded if another writer stores a value first
      */

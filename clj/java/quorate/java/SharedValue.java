@@ -10,7 +10,8 @@ import java.util.function.UnaryOperator;
  * A distributed counterpart of {@link java.util.concurrent.atomic.AtomicReference}. See {@link KvStore#value}.
  *
  * <p>Writes are asynchronous. The value is stored under an ordinary key, so {@link KvStore#get} can read it too.
- * See {@link Codec#record} for which writes keep the fields that a record does not know.
+ * See {@link Codec#record} for which writes keep the fields that a record does not know. Unless the value was opened
+ * with an expiry, {@link #set} makes it permanent, and the other writes keep the expiry that it has.
  *
  * @param <T> the type of the value
  */

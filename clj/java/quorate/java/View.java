@@ -43,7 +43,7 @@ public class View<T> implements AutoCloseable {
 
     /**
      * Returns the cached value. It includes this process's own writes; other writes arrive shortly after they commit.
-     * Once the store is closed, it returns the last value, but see {@link ClientOptions#throwWhenFailed}.
+     * Once the store is closed, it returns the last value. If a client has failed permanently, it throws.
      *
      * @return the value, which must not be mutated
      */

@@ -34,7 +34,7 @@
   (vals (group-by (fn [account] (mapv #(neg? (compare (subvec (home account) 0 (count %)) %)) (take n split-keys)))
                   accounts)))
 
-(def levels [:default :linearizable :lease :fenced :local])
+(def levels [:default :linearizable :prefer-linearizable :lease :fenced :local])
 
 (def timeout-ms "Short, so that a process that is cut off gets to report several outcomes." 2500)
 
@@ -144,8 +144,10 @@
   (let [constructor (doto (.getDeclaredConstructor KvStore (into-array Class [Object])) (.setAccessible true))]
     (.edn ^KvStore (.newInstance constructor (object-array [store])))))
 
-(defn- atomically [^KvStore store level ^Supplier body]
-  (if (= :default level)
+(defn- atomically
+  "Java has no constant for `:prefer-linearizable`."
+  [^KvStore store level ^Supplier body]
+  (if (#{:default :prefer-linearizable} level)
     (.atomically store body)
     (.atomically store body (Consistency/valueOf (str/upper-case (name level))))))
 

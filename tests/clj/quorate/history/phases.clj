@@ -63,11 +63,11 @@
   "Checks each level on a process that is cut off. By the time the first call has failed, it knows of no leader."
   [world random process-name]
   (let [read!  #(w/perform! world (w/process world process-name) (bank/random-op random :read (assoc % :from 0, :to 1)))
-        strict (read! {:level :linearizable})
+        strict (read! {:level :default})
         _      (w/await! (str process-name " to miss its leader")
                          #(let [{:keys [leader connected]} (status world process-name)]
                             (or (nil? leader) (false? connected))))
-        usual  (read! {:level :default})
+        usual  (read! {:level :prefer-linearizable, :api :clojure})
         local  (read! {:level :local})]
     (w/check! world (not (w/ok? strict)) :confirmed-without-a-quorum {:op strict})
     (w/check! world (and (w/ok? usual) (:unconfirmed? usual)) :no-counted-answer-from-the-cache {:op usual})

@@ -106,7 +106,7 @@
   "Performs `op` on `process`. Records and returns it with its times, `:status` and `:steps`. It is `:unconfirmed?` if
   the process answered any transaction from its cache meanwhile."
   [world process op]
-  (let [counted? (= :default (:level op))
+  (let [counted? (= :prefer-linearizable (:level op))
         before   (when counted? (unconfirmed process))
         call     (now world)
         {:keys [status value error]} (attempt world op #(bank/perform! (process (:api op)) op))

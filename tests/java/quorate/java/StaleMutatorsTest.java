@@ -153,12 +153,9 @@ class StaleMutatorsTest {
     }
 
     @Test
-    void computeIfAbsentFailsInAnOutageIfTheStoreIsStrict() {
+    void computeIfAbsentFailsInAnOutage() {
         try (TestCluster<KvStore> cluster = TestCluster.start(1, Fixtures::server)) {
-            KvStore client = cluster.connect()
-                    .set("transaction-consistency", "linearizable")
-                    .set("default-command-timeout", 3_000)
-                    .open();
+            KvStore client = cluster.connect().set("default-command-timeout", 3_000).open();
             SharedMap<String> map = client.map("map", Codec.text());
             map.put("k", "v");
             cluster.kill("a");

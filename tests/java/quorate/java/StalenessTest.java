@@ -36,11 +36,13 @@ class StalenessTest {
     }
 
     @Test
-    void aFailedClientsDataGrowsStaleAndThrowsOnRequest() throws Exception {
+    void aFailedClientsDataGrowsStaleAndThrows() throws Exception {
         try (TestCluster<KvStore> cluster = TestCluster.start(1, Fixtures::server)) {
-            KvStore lenient = cluster.connect().onError(failure -> {}).open();
-            KvStore strict =
-                    cluster.connect().throwWhenFailed().onError(failure -> {}).open();
+            KvStore lenient = cluster.connect()
+                    .set("throw-when-failed?", false)
+                    .onError(failure -> {})
+                    .open();
+            KvStore strict = cluster.connect().onError(failure -> {}).open();
             SharedValue<String> value = strict.value("flag", Codec.text(), "old");
             SharedCounter counter = strict.counter("visits");
             SharedMap<String> map = strict.map("users", Codec.text());

@@ -191,7 +191,9 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
     @Override
     public IPersistentMap assoc(Object given, Object value) {
         Object key = canonical(given);
-        Cell cell = new NewCell(value);
+        IMapEntry earlier = changes.entryAt(key);
+        boolean fresh = earlier != null && (earlier.val() == null || ((NewCell) earlier.val()).isFresh());
+        Cell cell = new NewCell(value, fresh);
         Notes noted = tracking();
         return with(cells().assoc(key, cell), noted == null ? changes : changes.assoc(key, cell), noted, meta);
     }

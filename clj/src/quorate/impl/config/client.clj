@@ -57,7 +57,7 @@
     (config/check-values known given)
     (config/check-types given)
     (merge {:this-server (str "client-" (subs (str (random-uuid)) 24))}
-           (select-keys (settings/defaults rows) [:connect-timeout-ms :default-command-timeout])
+           (select-keys (settings/defaults rows) [:connect-timeout-ms :default-command-timeout :throw-when-failed?])
            given
            {:engine :client, :servers (into [] (comp (map address) (distinct)) servers)})))
 

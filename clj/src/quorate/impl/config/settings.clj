@@ -214,7 +214,7 @@
   [{:key :default-command-timeout, :in #{:node :group}, :inherited? true, :type :ms, :default 4000
     :doc "Timeout for calls without `:timeout-ms`"}
    {:key :transaction-consistency, :in #{:node :group :client}, :inherited? true
-    :type [:prefer-linearizable :linearizable :lease :local], :default :prefer-linearizable
+    :type [:prefer-linearizable :linearizable :lease :local], :default :linearizable
     :doc "The default level of [transactions that write nothing](distributed-data.md#transactions-that-write-nothing)"}
    {:key :catch-up, :in #{:node :client}, :type [:before-grant :before-read], :default :before-grant
     :doc "Whether locks and jobs [wait](locks.md#visibility) for a structure whose partition is down, or its reads do"}
@@ -354,8 +354,8 @@
     :doc "The [session timeout](locks.md#session-timeout). A much shorter one may expire during a failover"}
    {:key :default-command-timeout, :in #{:client}, :type :ms, :default 10000
     :doc "Timeout for calls without `:timeout-ms`. Longer than a member's, because it includes any failover"}
-   {:key :throw-when-failed?, :in #{:client}, :type :flag, :default false
-    :doc "Shared data [throws](clients.md#stale-data) once the client has failed, instead of returning its last value"}
+   {:key :throw-when-failed?, :in #{:client}, :type :flag, :default true
+    :doc "Shared data [throws](clients.md#stale-data) once the client has failed. If false, it keeps its last value"}
    {:key :machine, :in #{:client}, :type [:kv]}])
 
 (def ^:private http-limits

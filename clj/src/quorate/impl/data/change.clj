@@ -24,11 +24,24 @@
 (deftype-once Replacement [value])
 
 (defn replacing
-  "Returned by an update function that sets `value` outright. If entries expire, this also renews the unchanged ones."
-  [view value]
-  (if (and (view/prefix? view) (view/expiry view))
-    (Replacement. value)
-    value))
+  "Returned by an update function that sets `value` outright. The entries that it writes lose their expiry. If the view
+  has one of its own, this also renews the unchanged ones."
+  [value]
+  (Replacement. value))
+
+(def ^:private keeping "The options of a write that leaves its key's expiry as it is." {:keep-ttl? true})
+
+(defn- set-expiries!
+  "Decides how each of `writes` expires. Only the last write of a key is sent, so one that keeps the expiry takes that
+  of an earlier write in the same command, which is among the `own`."
+  [view own writes replaced?]
+  (let [given (view/expiry view)]
+    (reduce-kv (fn [_ entry ^NewCell cell]
+                 (some-> cell (.expires (cond
+                                          (or given replaced? (.isFresh cell)) given
+                                          (contains? own entry)                (some-> ^NewCell (get own entry) .expiry)
+                                          :else                                keeping))))
+               nil writes)))
 
 (defn change
   "Computes a new value with `(f read-value)`, where `(read-value)` returns the value of `cells`, and validates it with
@@ -42,9 +55,11 @@
                    ([otherwise] (vreset! seen (view/rendered-value (view/tracked view cells notes) otherwise)))))]
     (if (identical? same value)
       (Change. @seen @seen {} notes)
-      (let [all?   (instance? Replacement value)
-            value  (if all? (.-value ^Replacement value) value)
-            writes (cond-> (view/changes view cells notes value) all? (into (view/all-entries value)))]
+      (let [replaced? (instance? Replacement value)
+            value     (if replaced? (.-value ^Replacement value) value)
+            writes    (cond-> (view/changes view cells notes value)
+                        (and replaced? (view/prefix? view) (view/expiry view)) (into (view/all-entries value)))]
+        (set-expiries! view (.own ^Notes notes) writes replaced?)
         (when check
           (check value))
         (Change. @seen value writes notes)))))
@@ -74,22 +89,38 @@
   [changes]
   (reduce-kv (fn [_ entry cell] (when cell (keys/check-key entry))) nil changes))
 
+(def ^:private size-advice
+  (str "Each swap!, reset! or d/dosync is one transaction: change fewer entries at a time, or use d/delete! to clear a "
+       "map or set of any size."))
+
+(defn encoder
+  "A function that gives the bytes of each cell of one command, using `encode`. It throws ex-info `:raft/too-large` as
+  soon as they exceed the limit, because all of them might not fit into the heap."
+  [encode]
+  (let [total (long-array 1)]
+    (fn [^NewCell cell]
+      (let [value (.encoded cell encode)]
+        (when (< abi/entry-bytes-max (aset total 0 (+ (aget total 0) (alength value))))
+          (throw (errors/error :raft/too-large
+                               (str "The values of one update exceed " abi/entry-bytes-max " bytes. " size-advice)
+                               {:limit abi/entry-bytes-max})))
+        value))))
+
 (defn writes
-  "Encodes `changes` as writes. This realizes lazy values, which may extend the read set. Throws ex-info
-  `:raft/unreadable`."
-  [view encode changes]
-  (let [expiry (view/expiry view)]
-    (reduce-kv (fn [found entry cell]
-                 (let [k (view/key-bytes view entry)]
-                   (conj found (if cell
-                                 [:put k (.encoded ^NewCell cell encode) expiry]
-                                 [:delete k]))))
-               [] changes)))
+  "Encodes `changes` as writes, with an [[encoder]]. This realizes lazy values, which may extend the read set. Throws
+  ex-info `:raft/unreadable` or `:raft/too-large`."
+  [view encoder changes]
+  (reduce-kv (fn [found entry ^NewCell cell]
+               (let [k (view/key-bytes view entry)]
+                 (conj found (if cell
+                               [:put k (encoder cell) (.expiry cell)]
+                               [:delete k]))))
+             [] changes))
 
 (defn addition
   "The write that adds `n` to an atom."
   [view n]
-  [:add (view/key-bytes view view/only) n])
+  [:add (view/key-bytes view view/only) n keeping])
 
 (defn- guard [view entry ^Cell cell]
   (if cell
@@ -141,9 +172,7 @@
     (request! rt operation guards writes timeout-ms true)
     (catch clojure.lang.ExceptionInfo e
       (throw (if (too-large? e)
-               (ex-info (str (ex-message e) " Each swap!, reset! or d/dosync is one transaction: change fewer entries "
-                             "at a time, or use d/delete! to clear a map or set of any size.")
-                        (ex-data e) e)
+               (ex-info (str (ex-message e) " " size-advice) (ex-data e) e)
                e)))))
 
 (defn contended

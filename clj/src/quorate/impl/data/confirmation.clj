@@ -123,8 +123,8 @@
       (begin! [partition (set sources)] (subscription/scope cache sources)))
     (when (begin! [partition] (barriers/scoped rt (view/location (.-view ^Source (first sources))) []))
       (log/warn (str (:name rt) " cannot reach a leader" (when (pos? (long partition)) (str " of partition " partition))
-                     ", so transactions that write nothing are answered from its cache, which may be stale. To have "
-                     "them fail instead, pass {:consistency :linearizable} or set :transaction-consistency.")))))
+                     ", so its cached data may be stale. Until that ends, :prefer-linearizable transactions that write "
+                     "nothing are answered from it.")))))
 
 (defn- poll!
   "Waits up to `ms` for `future`. Returns `:done`, `:pending`, or `:failed` if it is worth repeating."
@@ -199,7 +199,7 @@
 (defn default-level
   "The consistency level of the store `rt` for outcomes without writes."
   [rt]
-  (:transaction-consistency (:config rt) :prefer-linearizable))
+  (:transaction-consistency (:config rt) :linearizable))
 
 (defn confirm!
   "Brings `sources`, which are in one partition, as far up to date as the level `:consistency` demands. Returns true if

@@ -3,7 +3,8 @@
 
   They keep its unknown fields if the transaction's body has read it. The read set cannot tell: it also has the entries
   that were only counted, tested for or overwritten."
-  (:require [quorate.impl.data.handle :as handle]
+  (:require [quorate.impl.data.change :as change]
+            [quorate.impl.data.handle :as handle]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.sends :as sends]
             [quorate.impl.data.transaction :as transaction]
@@ -18,7 +19,8 @@
   transaction it takes effect at once; otherwise it is ordered like `quorate.data/send`."
   [r f]
   (if (transaction/running-here)
-    (CompletableFuture/completedFuture (ref/change! r (fn [read-value] (f (read-value (constantly nil))))))
+    (CompletableFuture/completedFuture
+     (ref/change! r (fn [read-value] (change/replacing (f (read-value (constantly nil)))))))
     (ref/send! r (sends/overwriting (bound-fn* f)))))
 
 ;; `[attempt places]` for the values that this thread's transaction has read.

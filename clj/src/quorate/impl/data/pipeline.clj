@@ -100,11 +100,11 @@
 
 (defn- size-of
   "The encoded size of `changes`. Encoding here raises any error on the thread that supplied the value."
-  ^long [view encode changes]
+  ^long [view encoder changes]
   (reduce-kv (fn [^long sum entry cell]
                (+ sum
                   (alength ^bytes (view/key-bytes view entry))
-                  (long (if cell (alength ^bytes (.encoded ^NewCell cell encode)) 0))))
+                  (long (if cell (alength ^bytes (encoder cell)) 0))))
              0 changes))
 
 (defn- add-to-batch
@@ -140,7 +140,7 @@
     (try
       (futures/on-complete! (change/commit! (.-rt cache) :swap
                                             (change/guards view (.-reads batch))
-                                            (change/writes view (.-encode cache) (.-writes batch))
+                                            (change/writes view (change/encoder (.-encode cache)) (.-writes batch))
                                             (.-timeout-ms batch))
                             (fn [outcome failure]
                               ;; Report failures at once: without a quorum, a reload never finishes.
@@ -225,7 +225,7 @@
   (try
     (let [made (change/change view cells notes f check)]
       (change/check-keys (.-writes made))
-      [made (size-of view (.-encode cache) (.-writes made))])
+      [made (size-of view (change/encoder (.-encode cache)) (.-writes made))])
     (catch Throwable e
       [nil nil e])
     (finally

@@ -37,18 +37,6 @@
                 (catch Exception e (throw (IllegalStateException. "Invalid reference state" e))))
       (throw (IllegalStateException. "Invalid reference state")))))
 
-(defn- validate-update
-  "Like [[validate]], for an update outside a transaction. The validator's reads count only if it rejects `value`:
-  otherwise one that scans a map would make all updates of that map conflict."
-  [view validator value]
-  (when validator
-    (try
-      (validate validator (view/plain view value))
-      (catch RuntimeException e
-        (when (view/prefix? view)
-          (validate validator value))
-        (throw e)))))
-
 (defn- unreachable? [e]
   (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data e))))
 
@@ -142,13 +130,13 @@
     (io!
       (if-let [t (transaction-of cache)]
         (transaction/change! t (handle/source! h timeout-ms) f #(validate @validator %))
-        (changed cache view #(handle/source! h timeout-ms) f #(validate-update view @validator %) timeout-ms))))
+        (changed cache view #(handle/source! h timeout-ms) f #(validate @validator %) timeout-ms))))
   (send! [this f]
     (transaction/check-outside "d/send")
     (io!
       (sends/send! sent f (notices/same-cluster (.-rt ^Cache cache))
                    (fn [f] (change! this f))
-                   #(validate-update view @validator %))))
+                   #(validate @validator %))))
   (add! [this n]
     (io!
       (let [t (transaction-of cache)]
@@ -190,15 +178,15 @@
   (swapVals [this f a b] (change! this (reading-replaced #(f % a b))))
   (swapVals [this f a b more] (change! this (reading-replaced #(apply f % a b more))))
   (reset [this value]
-    (change! this (fn [_] (change/replacing view value)))
+    (change! this (fn [_] (change/replacing value)))
     value)
   (resetVals [this value]
-    (change! this (fn [read-value] (read-value) (change/replacing view value))))
+    (change! this (fn [read-value] (read-value) (change/replacing value))))
   (compareAndSet [this old new]
     (let [set? (volatile! false)]
       (change! this (fn [read-value]
                       (if (vreset! set? (= old (read-value)))
-                        (change/replacing view new)
+                        (cond-> new (view/expiry view) change/replacing)
                         change/same)))
       @set?))
 
@@ -265,7 +253,8 @@
       @(cache/then source
                    (change/commit! (.-rt cache) :init
                                    (change/guards view {view/only nil})
-                                   (change/writes view (.-encode cache) {view/only (NewCell. init)})
+                                   (change/writes view (change/encoder (.-encode cache))
+                                                  {view/only (doto (NewCell. init) (.expires (view/expiry view)))})
                                    timeout-ms)
                    identity))))
 

@@ -24,7 +24,7 @@
   (Sends. (task-queues/lane pool) callbacks (LinkedBlockingQueue. (int waiting-max))))
 
 (defn overwriting
-  "Marks the update function `f` as one that accepts nil in place of an undecodable value."
+  "Marks the update function `f` as one that sets an atom outright, and accepts nil in place of an undecodable value."
   [f]
   (with-meta f {::overwriting? true}))
 
@@ -52,6 +52,11 @@
                 [value (conj results [nil t])])))
           [value []] all))
 
+(defn- overwritten?
+  "True if an [[overwriting]] function among `all` has succeeded, going by their `results`."
+  [all results]
+  (some true? (map (fn [^Sent sent [_ failure]] (and (nil? failure) (::overwriting? (meta (.-f sent))))) all results)))
+
 (defn- answer!
   "Completes the futures of `all` with `results` on the callback thread, because a dependent stage may block on a later
   update."
@@ -72,7 +77,10 @@
       (change! (fn [read-value]
                  (let [[value found] (apply-all all check (read-value #(Undecodable. %)))]
                    (vreset! results found)
-                   (if (every? second found) change/same value))))
+                   (cond
+                     (every? second found)    change/same
+                     (overwritten? all found) (change/replacing value)
+                     :else                    value))))
       (answer! sends all @results)
       (catch Throwable t
         (let [half (quot (count all) 2)]

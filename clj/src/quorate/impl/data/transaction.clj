@@ -4,7 +4,8 @@
 
   The snapshot may be stale, and across partitions inconsistent. The guards detect that for a body that writes. For one
   that only reads, or throws, `quorate.impl.data.validation` does."
-  (:require [quorate.impl.codec.keys :as keys]
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.cache :as cache]
@@ -174,13 +175,13 @@
       (change/guards view (reduce merge {} (map #(.read ^Notes %) notes))))))
 
 (defn- source-writes
-  "The writes of `source` that no other source has overwritten."
-  [^Transaction t [^Source source ^Draft draft]]
+  "The writes of `source` that no other source has overwritten. See [[change/encoder]]."
+  [^Transaction t encoder [^Source source ^Draft draft]]
   (let [view   (.-view source)
         latest (visible @(.-written t) view)]
     (if-let [n (.-added draft)]
       [(change/addition view n)]
-      (change/writes view (.-encode ^Cache (.-cache t))
+      (change/writes view encoder
                      (reduce-kv (fn [all entry cell] (if (identical? cell (get latest entry)) all (dissoc all entry)))
                                 (.-writes draft) (.-writes draft))))))
 
@@ -255,6 +256,20 @@
                     (.-drafts t)))
       (get (txn/revisions outcome) partition (:revision outcome)))))
 
+(defn- cells-at-commit!
+  "A function of the cells of `source` just before the commit `outcome`. They are unknown if that wrote nothing in its
+  partition, which then did not answer. The transaction has succeeded, so only a use of its result can fail."
+  [^Transaction t outcome recording source timeout-ms]
+  (let [revision (revision-in t outcome source)
+        current? (or revision (confirmation/try-sync! (.-cache t) [source] timeout-ms))]
+    (if (or current? (#{:local :prefer-linearizable} @(.-consistency t)))
+      (do (when-not current?
+            (confirmation/unconfirmed! (.-cache t)))
+          (constantly (committed/cells-before! recording revision)))
+      #(throw (errors/error :raft/no-result
+                            (str "The transaction was committed, so do not repeat it, but it returned a map or set "
+                                 "whose partition did not answer. Read that again."))))))
+
 (defn- write!
   "[[submit!]] for a body that returned `value`. That may contain maps and sets, which are brought up to the commit."
   [^Transaction t value guards writes {:keys [timeout-ms] :as opts}]
@@ -265,12 +280,9 @@
     (try
       (when-let [outcome (submit! t guards writes opts)]
         (doseq [[recording source all-notes] recordings
-                :let [revision (revision-in t outcome source)
-                      _        (when-not (or revision (confirmation/try-sync! cache [source] timeout-ms))
-                                 (confirmation/unconfirmed! cache))
-                      before   (committed/cells-before! recording revision)]
+                :let [before (cells-at-commit! t outcome recording source timeout-ms)]
                 ^Notes notes all-notes]
-          (committed/rebase! notes #(view/with-changes before (.own notes))))
+          (committed/rebase! notes #(view/with-changes (before) (.own notes))))
         outcome)
       (finally
         (run! (comp committed/stop! first) recordings)))))
@@ -330,7 +342,8 @@
   "The [[owned]] writes of all structures. Encoding realizes lazy values, which may throw or use further structures."
   [^Transaction t]
   (let [drafts  (HashMap. ^HashMap (.-drafts t))
-        changes (owned key #(source-writes t %) drafts)]
+        encoder (change/encoder (.-encode ^Cache (.-cache t)))
+        changes (owned key #(source-writes t encoder %) drafts)]
     (if (.equals drafts (.-drafts t))
       changes
       (recur t))))
