@@ -11,7 +11,7 @@
 
 (def ^:private utilities
   "All of `impl` that the server may use."
-  '[jni impl impl.version impl.reloadable impl.optional impl.futures impl.log-queue impl.audit
+  '[jni impl impl.version impl.reloadable impl.optional impl.failures impl.futures impl.log-queue impl.audit
     impl.per-node impl.printing])
 
 (def ^:private library

@@ -9,6 +9,7 @@
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.engine :as engine]
+            [quorate.impl.failures :as failures]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
@@ -97,15 +98,20 @@
 
         :else      (recur buffer grow-after)))))
 
+(defn- failed-text
+  "Made beforehand, because the heap may be full when it is needed."
+  [node what]
+  (str "The " what " thread of " (:name node) " failed."))
+
 (defn- survives!
-  "Calls `f`. Returns true if it returned, false if it threw; then logs the exception, unless the session is closed."
-  [{:keys [closed? name]} what f]
+  "Calls `f`. Returns true if it returned, false if it threw; then logs `message`, unless the session is closed."
+  [{:keys [closed?]} message f]
   (try
     (f)
     true
     (catch Throwable t
       (when-not (closed?)
-        (log/error t "The" what "thread of" name "failed."))
+        (failures/log-error! t message))
       false)))
 
 (defn- outcome! [pending ^ArrayList outcomes ^long ticket outcome]
@@ -195,11 +201,12 @@
   ^Thread [{:keys [closed?] :as node}]
   (let [outcomes (ArrayList.)
         window   (backpressure/window)
-        sink     (event-sink node outcomes window)]
+        sink     (event-sink node outcomes window)
+        message  (failed-text node "events")
+        poll!    #(poll-events! node outcomes window sink)]
     (doto (runner/daemon (str "quorate-events-" (:name node))
                          (fn []
-                           (when-not (or (survives! node "events" #(poll-events! node outcomes window sink))
-                                         (closed?))
+                           (when-not (or (survives! node message poll!) (closed?))
                              (Thread/sleep retry-wait-ms)
                              (recur))))
       (.start))))
@@ -223,7 +230,7 @@
   [what ^Throwable failure]
   (case (:error (ex-data failure))
     :raft/snapshot (log/debug (str what ": " (ex-message failure)))
-    nil            (log/warn failure what)
+    nil            (failures/log! "quorate.impl.node.polling" :warn failure what)
     (log/warn (str what ": " (ex-message failure)))))
 
 (defn- report-failure!
@@ -372,20 +379,22 @@
 (defn- stay-stopped!
   "Takes the server out of service, and discards its records until it closes, so that the library frees the session."
   [{:keys [handle problem ^AtomicLong applied] :as node}]
-  (let [cause (swap! problem #(or % internal-error))]
-    (survives! node "apply" #(engine/control handle abi/op-stop-applying (wire/utf-8 cause)))
-    (survives! node "apply" #(poll-loop handle abi/queue-apply (fn [] (.get applied)) (fn [_ _])))))
+  (let [cause   (swap! problem #(or % internal-error))
+        message (failed-text node "apply")]
+    (survives! node message #(engine/control handle abi/op-stop-applying (wire/utf-8 cause)))
+    (survives! node message #(poll-loop handle abi/queue-apply (fn [] (.get applied)) (fn [_ _])))))
 
 (defn- apply-thread
   "Starts a thread with `stack-bytes`. Entries under the strict rules get another one, with a deep stack. Older entries
   may have overflowed the default stack on every server, and must do so again."
   ^Thread [{:keys [problem gate threads] :as node} in sink stack-bytes]
-  (let [apply-all! (fn []
+  (let [message    (failed-text node "apply")
+        apply-all! (fn []
                      (when (identical? ::records/paused (gate/inside gate #(poll-applies! node in sink)))
                        (swap! threads conj (apply-thread node in sink runner/deep-stack-bytes))))]
     (doto (runner/daemon-with-stack (str "quorate-apply-" (:name node)) stack-bytes
                                     (fn []
-                                      (when-not (survives! node "apply" #(noted! problem apply-all!))
+                                      (when-not (survives! node message #(noted! problem apply-all!))
                                         (stay-stopped! node))))
       (.start))))
 
