@@ -135,13 +135,15 @@
         (is (= #{"c" "x" "y"} (set (keys (states queue)))))
         (is (= ["z"] (map (comp :id :value) (:jobs (q/jobs (q/dead-letters queue) {}))))))
       (testing "a double click acts once"
-        (user/double-click! "Retry letter z" "Requeued 1 job.")
-        (sees "Requeued 1 job." "No dead letters.")
         (q/schedule!! queue "tick" 1 {:cron "0 3 29 2 *"})
-        (sees "0 3 29 2 *")
-        (let [before (long (:count @queue))]
-          (user/double-click! "Run now schedule tick" "Enqueued a job")
-          (is (= (inc before) (:count @queue)))))
+        (sees "Depth 3" "0 3 29 2 *")
+        (user/click! "Run now schedule tick" 1)
+        ;; The new row moves the buttons below it.
+        (is (until "all('[aria-label=Jobs] tbody tr').length === 4"))
+        (sees "Depth 4")
+        (user/click! "Run now schedule tick" 2)
+        (user/click! "Retry letter z" 2)
+        (is (= [4 1] ((juxt :count :dead) @queue))))
       (testing "a queue or log that does not exist is not shown as an empty one"
         (q/put!! (q/queue store :post) 1)
         (go! "queues?queue=post")

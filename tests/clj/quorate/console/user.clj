@@ -49,18 +49,16 @@
   (doseq [label labels]
     (until "controls(args[0]).some(e => !e.ariaDisabled && (e.focus(), e.click(), true))" label)))
 
-(defn double-click!
-  "Clicks a button twice with the mouse, so slowly that the page shows `outcome` in between."
-  [label outcome]
-  (let [point (until "controls(args[0]).filter(e => !e.ariaDisabled).map(e => {
-                        e.scrollIntoView({ block: 'center' });
-                        const { x, y, width, height } = e.getBoundingClientRect();
-                        return [x + width / 2, y + height / 2];
-                      })[0]" label)]
-    (browser/click! point 1)
-    (sees outcome)
-    (browser/click! point 2)
-    (until "!document.body.hasAttribute('data-busy')")))
+(defn click!
+  "Clicks a button with the mouse, and waits for what that starts. `nth-click` is 2 for a double click's second."
+  [label nth-click]
+  (browser/click! (until "controls(args[0]).filter(e => !e.ariaDisabled).map(e => {
+                            e.scrollIntoView({ block: 'center' });
+                            const { x, y, width, height } = e.getBoundingClientRect();
+                            return [x + width / 2, y + height / 2];
+                          })[0]" label)
+                  nth-click)
+  (until "!document.body.hasAttribute('data-busy')"))
 
 (defn sees-no-dialog []
   (is (until "!document.querySelector('dialog')")))
