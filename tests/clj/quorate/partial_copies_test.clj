@@ -143,7 +143,8 @@
      (let [[file & exports] (map #(io/file root %) ["backup" "live" "past" "from-backup"])
            expected         (with-open [store (open root "old")]
                               (run! #((first %) store) (vals features))
-                              (let [url      (:url (api/serve store))
+                              ;; The cursor of the longest key.
+                              (let [url      (:url (api/serve store :limits {:header-bytes-max 131072}))
                                     expected (observed store false)
                                     revision (:revision (kv/put!! (kv/raw store) "_tokens" (byte-array 1)))]
                                 (cli/output url "backup" file)

@@ -74,13 +74,13 @@
 (defn- prefixed
   "A new array: `format`, then `payload`."
   ^bytes [^long format ^bytes payload]
-  (let [n   (alength payload)
-        out (byte-array (inc n))]
+  (let [n (alength payload)]
     (when (> (inc n) abi/entry-bytes-max)
       (throw (too-large (inc n))))
-    (aset out 0 (unchecked-byte format))
-    (System/arraycopy payload 0 out 1 n)
-    out))
+    (let [out (byte-array (inc n))]
+      (aset out 0 (unchecked-byte format))
+      (System/arraycopy payload 0 out 1 n)
+      out)))
 
 (defn text-bytes
   "`value` as EDN text in UTF-8 without a format byte, for the engine's own configuration."

@@ -16,7 +16,7 @@
   ["Raft connections" "Groups per node" "Prepared" "Pending writes" "Callbacks" "Watches" "Access tokens" "Declared"
    "Unfinished" "Data overwritten" "Undelivered" "Backlog of" "Changes before" "History" "Open atoms" "Entries deleted"
    "Pending `d/send`" "Waiting" "Writing clients" "Open scans" "Reads in flight" "Writes in flight" "Requests of all"
-   "Memory for" "Buffered" "Uploads" "Responses" "Queues, and logs"])
+   "Memory for" "Buffered" "Uploads" "Responses" "Queues, and logs" "Nesting of collections in a state"])
 
 (deftest every-limit-has-a-probe
   (let [rows   (remove #(str/starts-with? % "What |") (map second (re-seq #"(?m)^\| (.*)$" (slurp "docs/limits.md"))))

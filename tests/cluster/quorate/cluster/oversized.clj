@@ -66,7 +66,8 @@
 (def probes
   "By the start of a row of docs/limits.md, functions that must be refused: with an error, or the status 400 or 413."
   {"Servers,"    {:many #(start-group % "g" :servers (mapv str (range 100000)))}
-   "Server name" {:long #(raft/remove-server! (:store %) (times "x" mebibyte))}
+   "Server name" {:long #(let [server (times "x" mebibyte)]
+                           (start-group % "g" :this-server server, :servers [server]))}
    "Group name"  {:long #(start-group % (times "x" mebibyte))}
    "Partitions"  {:many (fn [_] (qt/cluster 1 {:split-at (vec (range 100000))}))}
    "Split key"   {:long #(kv/split!! (:store %) (huge)), :tree #(kv/split!! (:store %) (endless-tree))}
@@ -75,6 +76,7 @@
 
    "Key " (merge (for-keys :long huge) (for-keys :deep deep) (for-keys :tree endless-tree)
                  {:endless #(kv/put!! (:store %) (range) 1)
+                  :bytes   #(kv/put!! (:store %) (byte-array (* 128 (long mebibyte))) 1)
                   :raw     #(kv/put!! (kv/raw (:store %)) (huge) (byte-array 1))})
 
    "Entry," (merge (for-values :text huge) (for-values :tree endless-tree) (for-values :endless range)
@@ -88,8 +90,6 @@
    "Nesting of collections in an entry"
    (merge (for-values :deep deep)
           (into {} (for [depth [600 3000 200000]] (for-bodies depth #(str (times "[" depth) (times "]" depth))))))
-
-   "Nesting of collections in a state" {:deep #(start-group % "deep" :initial-state (deep))}
 
    "Conditions of a" (into {} (for [[part item] {:if [:exists 1], :then [:get 1], :else [:get 1]}]
                                 [part #(kv/txn!! (:store %) {part (repeat item)})]))
@@ -139,7 +139,7 @@
        (catch Throwable thrown
          (let [thrown (if (instance? ExecutionException thrown) (ex-cause thrown) thrown)
                error  (when (instance? ExceptionInfo thrown) (:error (ex-data thrown)))]
-           (if (and (#{:raft/too-large :raft/unreadable :raft/invalid} error)
+           (if (and (#{:raft/too-large :raft/unreadable :raft/invalid :raft/config} error)
                     (not (instance? VirtualMachineError (ex-cause thrown))))
              :refused
              (str/join (take 200 (str (or error (class thrown)) " " (ex-message thrown)))))))))

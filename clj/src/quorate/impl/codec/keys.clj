@@ -43,6 +43,10 @@
 
 ;; ---------------------------------------------------------------------------------------------------- encoding
 
+(defn- check-size! [x ^long size]
+  (when (> size abi/key-bytes-max)
+    (refuse! x (str "a key has at most " abi/key-bytes-max " bytes"))))
+
 (defn- u8! [^ByteArrayOutputStream out ^long n]
   (.write out (unchecked-int n)))
 
@@ -56,6 +60,7 @@
   (.write out bytes 0 (alength bytes)))
 
 (defn- escaped! [^ByteArrayOutputStream out ^bytes bytes]
+  (check-size! bytes (alength bytes))
   ;; In runs, since each write takes the stream's lock.
   (loop [from 0, i 0]
     (cond
@@ -69,6 +74,7 @@
   "The bytes of `text`. Refuses lone surrogates, which UTF-8 cannot represent and `getBytes` would turn into question
   marks."
   ^bytes [^String text]
+  (check-size! text (.length text))
   (let [bytes (.getBytes text StandardCharsets/UTF_8)]
     (when-not (.equals text (String. bytes StandardCharsets/UTF_8))
       (refuse! text "it contains an unpaired surrogate"))
@@ -175,8 +181,7 @@
   (when (>= depth depth-max)
     (refuse! xs (str "vectors in keys may be nested at most " depth-max " deep")))
   (doseq [x xs]
-    (when (> (.size out) abi/key-bytes-max)
-      (refuse! xs (str "a key has at most " abi/key-bytes-max " bytes")))
+    (check-size! xs (.size out))
     (element! out x (inc depth))))
 
 (defn- jdk-type! [out {:keys [number parts]} x]
@@ -209,8 +214,7 @@
   nil)
 
 (defn- finished ^bytes [^ByteArrayOutputStream out x]
-  (when (> (.size out) abi/key-bytes-max)
-    (refuse! x (str "a key has at most " abi/key-bytes-max " bytes")))
+  (check-size! x (.size out))
   (.toByteArray out))
 
 (defn encode

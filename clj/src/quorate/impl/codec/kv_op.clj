@@ -2,6 +2,7 @@
   "What the key-value store's transactions, reads and watches share; their layouts are those of
   `native/store/src/kv/op.rs`. A *coder* converts keys and values to bytes: typed values, or plain byte arrays."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.wire :as wire]
@@ -43,7 +44,14 @@
     x
     (throw (errors/error :raft/invalid (str "A raw " what " must be a byte array, not " (pr-str (class x)) ".")))))
 
+(defn check-raw-length
+  "Refuses a raw key that is not even worth copying. The engine checks the exact limit."
+  [^long length]
+  (when (> length abi/entry-bytes-max)
+    (throw (errors/error :raft/invalid (str "A raw key has fewer than " abi/key-bytes-max " bytes, not " length ".")))))
+
 (defn- in-raw-space ^bytes [^bytes k]
+  (check-raw-length (alength k))
   (let [out (byte-array (inc (alength k)))]
     (aset out 0 (unchecked-byte raw-space))
     (System/arraycopy k 0 out 1 (alength k))

@@ -12,7 +12,9 @@
   (String. utf-8 StandardCharsets/UTF_8))
 
 (defn- as-bytes [k]
-  (let [encoded (when (string? k) (wire/utf-8 k))]
+  (let [encoded (when (string? k)
+                  (kv-op/check-raw-length (count k))
+                  (wire/utf-8 k))]
     (cond
       (bytes? k)                         k
       ;; An unpaired surrogate would be written as "?", which is another key.
