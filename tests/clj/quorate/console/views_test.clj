@@ -77,7 +77,8 @@
       (with-open [^java.lang.AutoCloseable _ (locks/acquire!! store "nightly" {:note hostile})]
         (is (= 202 (api/status server "POST /_locks/nightly?ttl=9000&note=backup")))
         (open! server "locks")
-        (sees (re-pattern (str "nightly a since .*" hostile " HTTP client since .* backup \\d+"))
+        (sees (re-pattern (str "nightly a since .*" hostile " HTTP client .* since .* backup \\d+"))
+              "HTTP client (token ADMIN_TOKEN, from 127.0.0.1)"
               #"billing-1 127.0.0.1:\d+ a"))
       (sees #"nightly HTTP client .* Nobody")
       (testing "an admin releases a stuck lock, but not whoever holds it by then"
@@ -97,7 +98,7 @@
           (is (= 200 (api/status server (str "POST /_locks/exports?ttl=9000&permits=5&note=host-" n)))))
         (sees "host-5")
         (until "all('tr').filter(row => row.innerText.includes('host-2')).some(row => !all('button', row)[0].click())")
-        (is (until "text('dialog').includes('host-2')"))
+        (is (until "/from 127.0.0.1.*host-2/.test(text('dialog'))"))
         (press! "Release")
         (sees "Released lock exports")
         (is (= ["host-1" "host-3" "host-4" "host-5"]
