@@ -89,6 +89,16 @@
           (clusters/delete-tree (io/file root "a" (str "group-" group))))
         (is (= [false nil] [(.exists (io/file root "backup")) (:last-backup-ms (raft/status store))]))))))
 
+(deftest a-server-that-never-started-a-group-takes-no-backup-without-it
+  (in-directory [root]
+    (clusters/with-nodes ["a" "b"] #(kv/open (assoc % :log-directory (io/file root (:this-server %)))) kv/close
+      (fn [{a "a", b "b"}]
+        (raft/start-group a "confined" (assoc orders :servers ["a"]))
+        (is (pos? (long (:bytes (backup/save! b (io/file root "first"))))))
+        (raft/start-group a "orders" orders)
+        (is (re-find #"the group \"orders\" cannot be saved. It runs on \"a\""
+                     (str (:message (failure (backup/save! b (io/file root "second")))))))))))
+
 (deftest a-group-with-a-backup-of-its-own-is-neither-overwritten-nor-removed
   (in-directory [root]
     (let [place #(io/file root %)]

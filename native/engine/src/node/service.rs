@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::node::backup::last_backup;
 use crate::node::backup::last_backup::AnnounceBackup;
+use crate::node::backup::parts::{self, ListGroups};
 use crate::node::bootstrap::forming::{SendAccept, SendPrepare};
 use crate::node::bootstrap::returning::evidence::Recall;
 use crate::node::bootstrap::{forming, startup};
@@ -228,6 +229,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: f
         Kind::FreeSpace => FreeSpace::answer_async(body, |()| headroom_check::answer(core)).await,
         Kind::Reclaiming => AskUsage::answer(body, |()| Ok(reclaiming::members::report(core))),
         Kind::LastBackup => AnnounceBackup::answer(body, |time_ms| last_backup::answer(core, time_ms)),
+        Kind::Groups => ListGroups::answer(body, |()| Ok(parts::common_groups(core))),
         Kind::Digests => ExchangeDigests::answer(body, |digests| digest_exchange::hear(core, from.node, &digests)),
         Kind::GiveState => GiveState::answer_async(body, |wanted| rebuild::give(core, from.node, wanted)).await,
         Kind::Partitions => {

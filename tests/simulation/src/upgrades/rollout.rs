@@ -83,9 +83,14 @@ impl Run<'_> {
         };
     }
 
-    /// Begins a restored or recovered cluster on `first`. All its new servers start from a snapshot.
+    /// Begins a restored or recovered cluster on `first`. Its new servers start from a snapshot, unless the survivor
+    /// has none: a recovery continues without one if the state machine keeps failing to write it.
     pub(crate) fn next_rollout_era(&mut self, first: usize) {
         self.shared.lock().versions.next_era(first);
+        let source = self.agenda.identity(first);
+        if self.rollout.started.contains(&source) && !self.rollout.protected.contains(&source) {
+            return;
+        }
         let servers = self.agenda.present.iter().map(|host| self.agenda.identity(*host));
         self.rollout.protected.extend(servers.filter(|server| !self.rollout.started.contains(server)));
     }

@@ -18,6 +18,7 @@ use crate::node::apply::freezing;
 use crate::node::backup::{last_backup, snapshot_export};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
+use crate::node::peers::{Call, Kind, members};
 use crate::node::reads;
 use crate::partitions::backup::{Head, Writer};
 
@@ -27,6 +28,25 @@ pub const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(50);
 /// The share of a backup's time that its groups may use. The request's own timeout would not name the group.
 const TIME_SHARE: f64 = 0.9;
+
+/// How long the other members get to name their groups. One that is down must not prevent a backup.
+const LIST_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// Asks a member for its [`common_groups`].
+pub struct ListGroups;
+
+impl Call for ListGroups {
+    const KIND: Kind = Kind::Groups;
+    type Request = ();
+    type Response = Vec<String>;
+}
+
+/// The named groups of `node` that their `:servers` do not confine to some of its servers.
+pub fn common_groups(node: &Core) -> Vec<String> {
+    let mut groups = node.named_groups();
+    groups.retain(|group| node.config.servers.keys().all(|server| group.config.servers.contains_key(server)));
+    groups.iter().filter_map(|group| group.config.group.clone()).collect()
+}
 
 /// The state of one group, ready to be written.
 pub struct Part {
@@ -69,6 +89,7 @@ pub async fn of_named_groups(node: &Core, deadline: Instant) -> Result<(Vec<Stri
     let groups = node.named_groups();
     let names = Vec::from_iter(groups.iter().filter_map(|group| group.config.group.clone()));
     check_none_is_closed(node, names.clone()).await?;
+    check_none_is_elsewhere(node, &names).await?;
     let mut parts = Vec::new();
     for (name, group) in names.iter().zip(&groups) {
         let late =
@@ -98,6 +119,26 @@ async fn check_none_is_closed(node: &Core, running: Vec<String>) -> Result<(), F
         Ok(())
     })
     .await
+}
+
+/// A server that has joined later may never have started a group that the others run.
+async fn check_none_is_elsewhere(node: &Core, running: &[String]) -> Result<(), Failure> {
+    if node.config.group.is_some() {
+        return Ok(());
+    }
+    let others = members::others(&node.config, &node.applier.membership());
+    let targets = Vec::from_iter(others.iter().map(members::Contact::target));
+    let answers = node.network.ask_all::<ListGroups>(targets, &(), LIST_TIMEOUT).await;
+    for (member, groups) in others.iter().zip(answers) {
+        if let Some(name) = groups.iter().flatten().find(|name| !running.contains(name)) {
+            let message = format!(
+                "It runs on {:?}, but not on this server. Start it here too, or take the backup there.",
+                member.name
+            );
+            return Err(without(name, &Failure::new(Code::Unavailable, message)));
+        }
+    }
+    Ok(())
 }
 
 async fn take_current(group: &Arc<Core>) -> Result<Part, Failure> {

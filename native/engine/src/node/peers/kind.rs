@@ -67,6 +67,8 @@ numbered! {
         Reclaiming = 58,
         /// A question about a server's state machine.
         Machine = 59,
+        /// The named groups that a member expects on every server.
+        Groups = 60,
     }
 }
 

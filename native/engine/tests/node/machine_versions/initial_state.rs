@@ -268,3 +268,23 @@ fn another_initial_state_of_the_same_version_does_not_replace_a_lost_snapshot() 
         assert_eq!(fleet.add("c").await, 7);
     });
 }
+
+/// The leader gave up on the snapshot, and let the newcomer replay the log from its own initial state.
+#[test]
+fn a_newcomer_waits_for_a_leader_that_has_a_snapshot_for_it() {
+    run(async |fleet| {
+        let release = Release { initial: 5, ..version(0) };
+        fleet.deploy("a", Release { failing_snapshots: u32::MAX, ..release }).await;
+        fleet.deploy("bc", release).await;
+        fleet.add("b").await;
+        fleet.node("b").snapshot(TIMEOUT).await.unwrap();
+        fleet.deploy("b", release).await;
+        fleet.lead("a").await;
+        fleet.deploy("d", Release { initial: 700, ..release }).await;
+        pass(10).await;
+        fleet.await_members("a b c").await;
+        fleet.lead("b").await;
+        fleet.await_members("a b c d").await;
+        assert_eq!(fleet.add("d").await, 7);
+    });
+}
