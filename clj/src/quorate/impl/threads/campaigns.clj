@@ -34,7 +34,7 @@
   (when (and (identical? grant @term) (not ((:closed? rt))))
     (let [message (str "The function given to lead! is still running " overdue-ms " ms after this process stopped "
                        "leading. It must return when its thread is interrupted: rethrow InterruptedException.")]
-      (report/warning! rt :lead (errors/error :raft/timeout message) nil))))
+      (report/warning! rt :lead (errors/error :raft/invalid message) nil))))
 
 (defn interrupt-if!
   "Interrupts the function of `campaign` if it is running, and `(lost? grant)` is true of its grant."
