@@ -39,6 +39,13 @@
   (or (:quorate.raft/runtime node)
       (throw (errors/error :raft/invalid (str what " needs a running node or store as its first argument.")))))
 
+(defn- named
+  "`path`, unless it is empty, as from an unset variable: that would mean the working directory."
+  [path]
+  (when (= "" (str path))
+    (throw (errors/error :raft/invalid "The path is empty; name a file or directory, or write . for the current one.")))
+  path)
+
 (defn- open-snapshot [rt timeout-ms progress-fn]
   (let [several? (or (partitions/partitioned? rt) (seq (some-> (:groups rt) deref)))
         opened   (backups/open! rt (or timeout-ms (if several? 600000 60000)))]
@@ -72,6 +79,7 @@
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms :progress-fn} opts)
          rt   (runtime node "A backup")
+         _    (when-not (instance? OutputStream target) (named target))
          f    (progress/guarded (:progress-fn opts))
          {:keys [index time-ms disputed?] :as opened} (open-snapshot rt (:timeout-ms opts) f)
          {:keys [stream bytes]}                       (backups/content opened)
@@ -98,7 +106,7 @@
   ([backup dir opts]
    (let [{:keys [revision progress-fn]} (options/check! `restore! #{:revision :progress-fn} opts)
          f (progress/guarded progress-fn)]
-     {:index (backup-files/with-plain-file backup {:restore-into dir, :progress-fn f}
+     {:index (backup-files/with-plain-file backup {:restore-into (named dir), :progress-fn f}
                                            #(archive/restore! % dir revision f))})))
 
 (defn- stamp [backup]
@@ -132,7 +140,7 @@
       :missing-partitions   `{:partition :servers}` for each of the others
       :warning              what a recovery risks, including the loss of keys that a split moved"
   [dir]
-  (archive/recover! dir false nil))
+  (archive/recover! (named dir) false nil))
 
 (defn recover!
   "Recovers from permanent loss of quorum: the next node started in `dir` replaces its log with a snapshot and
@@ -145,7 +153,7 @@
   transaction across partitions may remain applied in only some of them."
   ([dir] (recover! dir nil))
   ([dir opts]
-   (archive/recover! dir true (options/check! `recover! #{:revision :partial? :lose-moved-keys?} opts))))
+   (archive/recover! (named dir) true (options/check! `recover! #{:revision :partial? :lose-moved-keys?} opts))))
 
 (defn survey-partition
   "A dry run of [[recover-partition!]]. Describes what is left of partition `number`:
@@ -194,7 +202,7 @@
   Returns true, or false if `dir` is not a copy. Throws ex-info `:raft/locked` while a server uses `dir`,
   `:raft/invalid` if it is not a data directory."
   [dir]
-  (archive/confirm-copy! dir))
+  (archive/confirm-copy! (named dir)))
 
 (defn- verify-plain [path progress-fn]
   (let [parts (archive/verify path progress-fn)]

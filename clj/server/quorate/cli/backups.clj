@@ -133,6 +133,7 @@
   [context [target]]
   (let [n (arguments/whole context "--keep" 1 nil)]
     (cond (= "-" target) (if n (stop 2 "--keep needs a directory, not standard output.") (to-output! context))
+          (= "" target)  (stop 2 "The path is empty; name a file or directory, or write . for the current one.")
           n              (to-directory! context target n)
           :else          (let [saved (to-file! context target)]
                            (say context saved (saved-line saved))))))

@@ -1,6 +1,7 @@
 (ns quorate.impl.locks.election
   "Leader election on top of locks."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
@@ -46,6 +47,8 @@
 (defn lead!
   "See [[quorate.locks/lead!]]."
   ^Closeable [store lock-name f opts]
+  (when-not (ifn? f)
+    (throw (errors/error :raft/invalid (str "lead! needs a function (fn [grant]), not " (errors/brief f) "."))))
   (campaigns/start! (:quorate.raft/runtime store) (str "quorate-lead-" lock-name)
                     (partial lead-once! store lock-name f opts)))
 
