@@ -4,6 +4,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.Objects;
 import java.util.function.Predicate;
+import quorate.impl.fields.DataMerger;
 import quorate.impl.fields.Identities;
 
 /** Converts between stored values and the byte arrays that Java sees. */
@@ -90,6 +91,11 @@ final class Bytes {
         if (codec instanceof EdnCodec<?> edn) {
             return edn.unknown().in(stored) ? edn.unknown().keep(stored, written) : written;
         }
+        if (merger(codec, stored) instanceof DataMerger merger && written instanceof byte[] after) {
+            Object plain = Undecodable.orNull(() -> MixedCodec.plain(stored));
+            Object kept = plain == null ? null : merger.keepUnknownData(plain, after.clone());
+            return kept == null ? written : PlainData.edited(stored, kept);
+        }
         return stored instanceof byte[] before && written instanceof byte[] after
                 ? made(codec.keepUnknownFields(before.clone(), after.clone()), "keepUnknownFields").clone()
                 : written;
@@ -108,9 +114,19 @@ final class Bytes {
         return same ? kept : written;
     }
 
+    /** Null unless {@code stored} is data, whose unknown fields the codec can keep. */
+    private static DataMerger merger(Codec<?> codec, Object stored) {
+        return codec instanceof MixedCodec<?> mixed && stored != null && !(stored instanceof byte[])
+                ? mixed.merger()
+                : null;
+    }
+
     private static boolean sameRecord(Codec<?> codec, Object stored, Object written) {
         if (codec instanceof EdnCodec<?> edn) {
             return edn.unknown().sameRecord(stored, written);
+        }
+        if (merger(codec, stored) instanceof DataMerger merger && written instanceof byte[] after) {
+            return merger.isSameRecordAsData(MixedCodec.plain(stored), after.clone());
         }
         return stored instanceof byte[] before
                 && written instanceof byte[] after

@@ -10,10 +10,15 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.function.Function;
 import quorate.impl.UnknownRecord;
+import quorate.impl.fields.DataMerger;
 import quorate.impl.fields.Letters;
 
-/** A codec of bytes that can also read Clojure data. See {@link Codec#orData}. */
-record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Codec<T> {
+/** A codec of bytes that can also read Clojure data. See {@link Codec#orData}. {@code merger} may be null. */
+record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData, DataMerger merger) implements Codec<T> {
+    MixedCodec(Codec<T> inner, Function<Object, T> fromData) {
+        this(inner, fromData, inner instanceof DataMerger own ? own : null);
+    }
+
     MixedCodec {
         if (inner instanceof EdnCodec) {
             throw QuorateException.invalid("This codec already reads data; call orData only on a codec of bytes.");
@@ -42,7 +47,7 @@ record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Co
 
     @Override
     public <U> Codec<U> as(Function<T, U> read, Function<U, T> write) {
-        return new MixedCodec<>(inner.as(read, write), fromData.andThen(read));
+        return new MixedCodec<>(inner.as(read, write), fromData.andThen(read), merger);
     }
 
     /** The argument of a conversion. A dead letter remains recognizable. */
@@ -70,7 +75,7 @@ record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Co
         return data instanceof Collection<?> items ? items.stream().map(MixedCodec::plain).toList() : scalar(data);
     }
 
-    private static String fieldName(Object key) {
+    static String fieldName(Object key) {
         String name = String.valueOf(scalar(key));
         return key instanceof Keyword ? name.replace('-', '_') : name;
     }

@@ -42,12 +42,17 @@ final class JacksonCodecs implements QuorateCodecs {
 
     private final Map<Class<?>, JsonClass> classes = new ConcurrentHashMap<>();
     private final JsonMapper mapper;
-    private final JsonMapper dataMapper;
+    private final JacksonCodecs forData;
 
-    private JacksonCodecs(JsonMapper mapper) {
+    /** {@code dataMapper} is null if {@code mapper} is that already. */
+    private JacksonCodecs(JsonMapper mapper, JsonMapper dataMapper) {
         this.mapper = mapper;
+        forData = dataMapper == null ? this : new JacksonCodecs(dataMapper, null);
+    }
+
+    private static JsonMapper dataMapper(JsonMapper mapper) {
         NormalizedNames names = new NormalizedNames(mapper.deserializationConfig().getPropertyNamingStrategy());
-        dataMapper = mapper.rebuild()
+        return mapper.rebuild()
                 .propertyNamingStrategy(names)
                 .annotationIntrospector(names.withAliases(mapper.deserializationConfig().getAnnotationIntrospector()))
                 .enable(MapperFeature.ALLOW_EXPLICIT_PROPERTY_RENAMING)
@@ -55,7 +60,13 @@ final class JacksonCodecs implements QuorateCodecs {
     }
 
     static QuorateCodecs from(BeanFactory beans) {
-        return new JacksonCodecs(beans.getBeanProvider(JsonMapper.class).getIfAvailable(() -> defaultMapper(beans)));
+        JsonMapper mapper = beans.getBeanProvider(JsonMapper.class).getIfAvailable(() -> defaultMapper(beans));
+        return new JacksonCodecs(mapper, dataMapper(mapper));
+    }
+
+    /** The same codecs, for the names that values have when they are stored as data. */
+    JacksonCodecs forData() {
+        return forData;
     }
 
     /** It must not replace a mapper of Jackson 2, whose settings may have shaped the values that are stored. */
@@ -83,7 +94,11 @@ final class JacksonCodecs implements QuorateCodecs {
 
     /** Reads what {@link Codec#orData(Codec.Conversion)} passes. */
     Object readData(Object data, Type type) throws IOException {
-        return checked(() -> dataMapper.readValue(mapper.writeValueAsBytes(data), mapper.constructType(type)));
+        return forData.read(writeData(data), type);
+    }
+
+    byte[] writeData(Object data) throws IOException {
+        return checked(() -> mapper.writeValueAsBytes(data));
     }
 
     byte[] write(Object value, Type type) throws IOException {

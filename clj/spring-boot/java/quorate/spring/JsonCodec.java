@@ -6,12 +6,15 @@ import java.lang.reflect.Type;
 import java.util.Arrays;
 import java.util.Objects;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Supplier;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.util.function.SingletonSupplier;
+import quorate.impl.fields.DataMerger;
 import quorate.java.Codec;
 
 /** Stores one type as JSON, and keeps the properties that another version of the type has added. */
-final class JsonCodec implements Codec<Object> {
+final class JsonCodec implements Codec<Object>, DataMerger {
     private static final Log LOG = LogFactory.getLog(JsonCodec.class);
 
     /** A decoded value, and what this version writes for it. */
@@ -22,10 +25,14 @@ final class JsonCodec implements Codec<Object> {
     private final Codec<Object> plain;
     private final AtomicBoolean warned = new AtomicBoolean();
 
+    /** The same codec for JSON with the names that data has. */
+    private final Supplier<JsonCodec> forData;
+
     JsonCodec(JacksonCodecs jackson, Type type) {
         this.jackson = jackson;
         this.type = type;
         plain = Codec.of(bytes -> jackson.read(bytes, type), value -> jackson.write(value, type));
+        forData = SingletonSupplier.of(() -> new JsonCodec(jackson.forData(), type));
     }
 
     @Override
@@ -100,6 +107,33 @@ final class JsonCodec implements Codec<Object> {
         } catch (IOException failure) {
             throw new UncheckedIOException("Failed to compare two values of " + type.getTypeName() + ".", failure);
         }
+    }
+
+    @Override
+    public Object keepUnknownData(Object stored, byte[] encoded) {
+        try {
+            byte[] renamed = withNamesOfData(encoded);
+            byte[] kept = renamed == null ? null : forData.get().keepUnknownFields(jackson.writeData(stored), renamed);
+            return Arrays.equals(kept, renamed) ? null : JsonTree.data(jackson.parse(kept));
+        } catch (IOException failure) {
+            throw new UncheckedIOException("Failed to keep the unknown fields of " + type.getTypeName() + ".", failure);
+        }
+    }
+
+    @Override
+    public boolean isSameRecordAsData(Object stored, byte[] encoded) {
+        try {
+            byte[] renamed = withNamesOfData(encoded);
+            return renamed != null && forData.get().isSameRecord(jackson.writeData(stored), renamed);
+        } catch (IOException failure) {
+            throw new UncheckedIOException("Failed to compare two values of " + type.getTypeName() + ".", failure);
+        }
+    }
+
+    /** Null if this version cannot read what it has written. */
+    private byte[] withNamesOfData(byte[] encoded) throws IOException {
+        RoundTrip fresh = roundTrip(encoded);
+        return fresh == null ? null : jackson.forData().write(fresh.value(), type);
     }
 
     private JsonPart part(byte[] json, RoundTrip trip) throws IOException {

@@ -1,5 +1,8 @@
 package quorate.spring;
 
+import java.math.BigDecimal;
+import java.math.BigInteger;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -22,6 +25,29 @@ record JsonTree(Object root, Map<String, Class<?>> classes) {
 
     static boolean isContainer(Object json) {
         return json instanceof Map || json instanceof List;
+    }
+
+    /** Replaces the literals with booleans and numbers. */
+    static Object data(Object json) {
+        return switch (json) {
+            case Map<?, ?> members -> {
+                Map<Object, Object> fields = new LinkedHashMap<>();
+                members.forEach((name, value) -> fields.put(name, data(value)));
+                yield fields;
+            }
+            case List<?> elements -> elements.stream().map(JsonTree::data).toList();
+            case Literal(String text) when text.equals("true") || text.equals("false") -> Boolean.valueOf(text);
+            case Literal(String text) -> number(text);
+            case null, default -> json;
+        };
+    }
+
+    private static Number number(String text) {
+        if (!text.matches("-?[0-9]+")) {
+            return new BigDecimal(text);
+        }
+        BigInteger whole = new BigInteger(text);
+        return whole.bitLength() < Long.SIZE ? Long.valueOf(whole.longValue()) : whole;
     }
 
     /** A form for {@code equals} that ignores the order of arrays, which may be sets. */

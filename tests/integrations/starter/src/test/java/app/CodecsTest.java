@@ -20,6 +20,7 @@ import quorate.java.Edn;
 import quorate.java.Job;
 import quorate.java.QuorateException;
 import quorate.java.QuorateException.Reason;
+import quorate.java.SharedMap;
 import quorate.spring.QuorateCodecs;
 import tools.jackson.databind.json.JsonMapper;
 
@@ -72,6 +73,47 @@ class CodecsTest {
         }
         try (var app = Apps.client(ObjectMapper.class, OwnMapper.class).run()) {
             assertThat(readData(app, POSTED, Order.class)).isEqualTo(ORDER);
+        }
+    }
+
+    record OldLine(String itemCode, int packCount) {}
+
+    record OldOrder(String id, String shipTo, List<OldLine> orderLines) {}
+
+    record NewLine(String itemCode, int packCount, BigDecimal unitPrice) {}
+
+    record NewOrder(String id, String shipTo, List<NewLine> orderLines, Instant placedAt) {}
+
+    @Test
+    void anUpdateKeepsTheUnknownFieldsOfAValueThatWasStoredAsData() {
+        String data = """
+                {:id "7", :ship-to "%s", :placed-at #inst "2020-01-01T00:00:00Z", :tags #{:gift}
+                 :order-lines [{:item-code "nails", :pack-count 2, :unit-price 9.90M}]}""";
+        OldOrder moved = new OldOrder("7", "Paris", List.of(new OldLine("nails", 2)));
+        try (var app = Apps.client().run()) {
+            QuorateCodecs codecs = app.getBean(QuorateCodecs.class);
+            SharedMap<Object> raw = STORE.map("data-orders", Codec.edn());
+            SharedMap<OldOrder> old = STORE.map("data-orders", codecs.of(OldOrder.class));
+            List<Runnable> updates =
+                    List.of(() -> old.compute("key", (_, _) -> moved), () -> old.put("key", moved));
+            for (Runnable update : updates) {
+                raw.put("key", Edn.read(data.formatted("Rome")));
+                update.run();
+                assertThat(raw.get("key")).isEqualTo(Edn.read(data.formatted("Paris")));
+                assertThat(old.get("key")).isEqualTo(moved);
+                assertThat(STORE.map("data-orders", codecs.of(NewOrder.class)).get("key"))
+                        .isEqualTo(new NewOrder("7", "Paris", List.of(new NewLine("nails", 2, new BigDecimal("9.90"))),
+                                Instant.parse("2020-01-01T00:00:00Z")));
+            }
+
+            // As Clojure may spell them, the known fields must not be taken for unknown ones.
+            raw.put("key", Edn.read("{:id \"7\", :shipTo \"Rome\", :orderLines [], :gift-note \"Hello\"}"));
+            old.compute("key", (_, _) -> moved);
+            assertThat(old.get("key")).isEqualTo(moved);
+            assertThat(Edn.write(raw.get("key"))).contains(":gift-note \"Hello\"").doesNotContain("Rome");
+
+            old.put("key", new OldOrder("another", "Oslo", List.of()));
+            assertThat(STORE.map("data-orders", Codec.text()).get("key")).doesNotContain("Hello");
         }
     }
 
