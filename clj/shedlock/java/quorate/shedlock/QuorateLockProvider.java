@@ -2,6 +2,7 @@ package quorate.shedlock;
 
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -56,9 +57,16 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
 
     private volatile boolean closed;
 
-    private record Hold(String key, Duration atMost, long since) {
+    private record Hold(String key, Duration atMost, long since, Thread taker) {
         boolean isOver() {
             return left(atMost, since).isNegative();
+        }
+
+        /** Such a task waits for the shutdown hooks, and never unlocks. */
+        boolean isExiting() {
+            return Arrays.stream(taker.getStackTrace())
+                    .anyMatch(frame -> frame.getClassName().equals("java.lang.Runtime")
+                            && frame.getMethodName().equals("exit"));
         }
     }
 
@@ -109,7 +117,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         long sent = System.nanoTime();
         holds.values().removeIf(Hold::isOver);
         // Registered first, so that close either waits for this acquisition or prevents it.
-        holds.put(owner, new Hold(key, configuration.getLockAtMostFor(), sent));
+        holds.put(owner, new Hold(key, configuration.getLockAtMostFor(), sent, Thread.currentThread()));
         Optional<SimpleLock> lock = Optional.empty();
         try {
             lock = closed ? lock : acquire(configuration, key, owner, sent);
@@ -144,13 +152,15 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
     }
 
     private List<String> heldKeys() {
-        return holds.values().stream().filter(hold -> !hold.isOver()).map(Hold::key).toList();
+        return holds.values().stream().filter(hold -> !hold.isOver() && !hold.isExiting()).map(Hold::key).toList();
     }
 
     private Optional<SimpleLock> acquire(LockConfiguration configuration, String key, byte[] owner, long sent) {
         try {
             Written written = await(store.put(key, owner, PutOption.ifAbsent(), ttl(configuration.getLockAtMostFor())));
-            return written.succeeded() ? Optional.of(new HeldLock(configuration, key, owner, sent)) : Optional.empty();
+            return written.succeeded()
+                    ? Optional.of(new HeldLock(configuration, key, owner, sent, Thread.currentThread()))
+                    : Optional.empty();
         } catch (QuorateException failure) {
             if (failure.reason() == Reason.COMMAND_TIMEOUT) {
                 // Otherwise a lock that nobody knows of could stop the task everywhere for all of lockAtMostFor.
@@ -178,7 +188,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         }
     }
 
-    /** A release needs space only to shorten the TTL. Once {@code lockAtLeastFor} has passed, it is a delete. */
+    /** A full disk refuses a new TTL, but not the delete that a release is once {@code lockAtLeastFor} has passed. */
     private static boolean isTemporary(Throwable failure) {
         return failure instanceof QuorateException known
                 && switch (known.reason()) {
@@ -200,16 +210,27 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         private final long sent;
         private final long confirmed = System.nanoTime();
 
-        HeldLock(LockConfiguration configuration, String key, byte[] owner, long sent) {
+        private final Thread taker;
+
+        /** Whether it was unlocked or extended, after which no earlier extension may be sent. */
+        private boolean superseded;
+
+        HeldLock(LockConfiguration configuration, String key, byte[] owner, long sent, Thread taker) {
             super(configuration);
             this.key = key;
             this.owner = owner;
             this.sent = sent;
-            holds.put(owner, new Hold(key, configuration.getLockAtMostFor(), sent));
+            this.taker = taker;
+            holds.put(owner, new Hold(key, configuration.getLockAtMostFor(), sent, taker));
+        }
+
+        private synchronized void supersede() {
+            superseded = true;
         }
 
         @Override
         protected void doUnlock() {
+            supersede();
             Release release = new Release(key, owner, lockConfiguration.getLockAtLeastFor(), confirmed);
             try {
                 if (!await(release.send()).succeeded()) {
@@ -235,26 +256,60 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
                 doUnlock();
                 return Optional.empty();
             }
+            supersede();
             long now = System.nanoTime();
-            Txn renewal = new Txn().ifValue(key, owner).put(key, owner, ttl(extended.getLockAtMostFor()));
             try {
-                if (await(store.transact(renewal)).succeeded()) {
-                    return Optional.of(new HeldLock(extended, key, owner, now));
+                if (await(renew(extended.getLockAtMostFor())).succeeded()) {
+                    return Optional.of(new HeldLock(extended, key, owner, now, taker));
                 }
                 warnOfLoss();
                 holds.remove(owner);
                 return Optional.empty();
             } catch (QuorateException failure) {
-                // KeepAliveLockProvider's executor swallows the exception.
-                LOG.error(
-                        "Failed to extend the lock {}. It may expire in {} s, and another instance can then start its"
-                                + " task while this one still runs. KeepAliveLockProvider does not try again. {}",
-                        key,
-                        Math.max(0, left(lockConfiguration.getLockAtMostFor(), sent).toSeconds()),
-                        failure.getMessage());
-                // The owner is unchanged, so this lock can be unlocked whether or not the extension takes effect.
-                throw failed("extend", key, failure);
+                if (!isTemporary(failure)) {
+                    logFailedExtension(failure);
+                    // The owner is unchanged, so this lock can still be unlocked.
+                    throw failed("extend", key, failure);
+                }
+                // After an exception or an empty result, KeepAliveLockProvider would never extend the lock again.
+                LOG.warn("The lock {} will be extended in the background. {}", key, failure.getMessage());
+                HeldLock kept = new HeldLock(extended, key, owner, now, taker);
+                kept.extendInBackground();
+                return Optional.of(kept);
             }
+        }
+
+        private CompletableFuture<Written> renew(Duration time) {
+            return store.transact(new Txn().ifValue(key, owner).put(key, owner, ttl(time)));
+        }
+
+        /** Null if this lock no longer needs it. It is sent under the monitor, so that it precedes the release. */
+        private synchronized CompletableFuture<Written> renewIfNeeded() {
+            Duration rest = left(lockConfiguration.getLockAtMostFor(), sent);
+            return superseded || rest.isNegative() ? CompletableFuture.completedFuture(null) : renew(rest);
+        }
+
+        private void extendInBackground() {
+            CompletableFuture.supplyAsync(this::renewIfNeeded, AFTER_A_PAUSE)
+                    .thenCompose(sending -> sending)
+                    .whenComplete((written, failure) -> {
+                        if (failure != null && isTemporary(failure.getCause())) {
+                            extendInBackground();
+                        } else if (failure != null) {
+                            logFailedExtension(failure);
+                        } else if (written != null && !written.succeeded()) {
+                            warnOfLoss();
+                        }
+                    });
+        }
+
+        /** KeepAliveLockProvider's executor swallows exceptions. */
+        private void logFailedExtension(Throwable failure) {
+            LOG.error(
+                    "Failed to extend the lock {}. When it expires, another instance can start its task while this one"
+                            + " still runs. {}",
+                    key,
+                    failure.getMessage());
         }
 
         private void warnOfLoss() {

@@ -141,17 +141,23 @@ class ProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
         }
     }
 
+    /** After one failed extension, KeepAliveLockProvider used to let the lock expire under its task. */
     @Test
-    void anUnlockOutlastsAnOutage() {
+    void anExtensionAndAnUnlockOutlastAnOutage() {
         try (TestCluster<KvStore> own = TestCluster.start(1)) {
             KvStore client = own.connect().set("default-command-timeout", 3000).open();
-            SimpleLock lock = new QuorateLockProvider(client).lock(lockConfig("a", HOUR, Duration.ZERO)).orElseThrow();
+            ExtensibleLockProvider cutOff = new QuorateLockProvider(client);
+            SimpleLock unlocked = cutOff.lock(lockConfig("unlocked", HOUR, Duration.ZERO)).orElseThrow();
+            SimpleLock extended = cutOff.lock(lockConfig("extended", HOUR, Duration.ZERO)).orElseThrow();
             own.kill("a");
-            assertThatThrownBy(() -> lock.extend(HOUR, Duration.ZERO)).isInstanceOf(LockException.class);
-            lock.unlock();
+            SimpleLock kept = extended.extend(HOUR.multipliedBy(5), Duration.ZERO).orElseThrow();
+            unlocked.unlock();
             KvStore server = own.restart("a");
             server.cluster().awaitQuorum(Duration.ofMinutes(1));
-            until(() -> server.getLocal("shedlock/a").isEmpty());
+            until(() -> server.getLocal("shedlock/unlocked").isEmpty());
+            until(() -> server.ttl("shedlock/extended").join().flatMap(Expiry::remaining).orElseThrow().toHours() > 1);
+            kept.unlock();
+            until(() -> server.getLocal("shedlock/extended").isEmpty());
         }
     }
 }

@@ -22,6 +22,7 @@ import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ConfigurableApplicationContext;
 import quorate.java.Codec;
+import quorate.java.Expiry;
 import quorate.java.KvStore;
 import quorate.java.Quorate;
 import quorate.java.Recurrence;
@@ -124,7 +125,7 @@ class NoSpaceTest {
     }
 
     @Test
-    void shedLockReportsRefusedExtensionsAndStillUnlocks(CapturedOutput output) {
+    void shedLockKeepsAndReleasesItsLocks(CapturedOutput output) {
         try (var app = start("--name=locks")) {
             LockProvider provider = app.getBean(LockProvider.class);
             SimpleLock extended = provider.lock(lock("extended", HOUR, Duration.ZERO)).orElseThrow();
@@ -139,9 +140,10 @@ class NoSpaceTest {
             assertThatThrownBy(() -> provider.lock(lock("new", HOUR, Duration.ZERO)))
                     .isInstanceOf(LockException.class)
                     .hasMessageContaining("quota");
-            assertThatThrownBy(() -> extended.extend(HOUR, Duration.ZERO)).isInstanceOf(LockException.class);
-            assertThat(output).containsPattern("ERROR.*Failed to extend the lock shedlock/extended.*quota");
-            extended.unlock();
+            SimpleLock longer = extended.extend(HOUR.multipliedBy(5), Duration.ZERO).orElseThrow();
+            assertThat(STORE.ttl("shedlock/extended").join().flatMap(Expiry::remaining).orElseThrow())
+                    .isGreaterThan(HOUR);
+            longer.unlock();
             assertThat(STORE.get("shedlock/extended").join()).isEmpty();
             until(() -> STORE.get("shedlock/at-least").join().isEmpty());
         }
