@@ -13,6 +13,10 @@
 (def ^:private properties-class "quorate.spring.QuorateProperties")
 (def ^:private provider-class "quorate.shedlock.QuorateLockProvider")
 
+(def ^:private safer-defaults
+  "Defaults that have changed on purpose. Each has an upgrade step in the changelog."
+  {"quorate.jobs.fail-on-conflicting-listeners" "true"})
+
 (defn- group? [x]
   (and (some? x) (not (instance? Enum x)) (str/starts-with? (.getName (class x)) properties-class)))
 
@@ -39,7 +43,7 @@
     (concat (java-api/breaking-changes (str/split-lines (text "java.txt")) (edn/read-string (text "java-types.edn"))
                                        (RT/baseLoader))
             (for [[property default] (edn/read-string (text "properties.edn"))
-                  :when (not= default (get now property :gone))]
+                  :when (not= (get safer-defaults property default) (get now property :gone))]
               [property default (get now property :gone)]))))
 
 (defn -main

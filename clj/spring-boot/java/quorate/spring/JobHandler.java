@@ -16,13 +16,15 @@ import quorate.java.WorkOption;
 
 /**
  * An annotated method with its resolved attributes. {@code invocable} is its counterpart on the bean's proxy.
- * {@code recurrence} is null for a listener.
+ * {@code recurrence} is null for a listener. If it takes the dead letters of a queue, {@code source} names that queue,
+ * {@code codec} is for its jobs, and {@code queue} is only a label; otherwise {@code source} is null.
  */
 record JobHandler(
         Object bean,
         Method method,
         Method invocable,
         String queue,
+        String source,
         Type payload,
         Codec<?> codec,
         int threads,
@@ -35,12 +37,25 @@ record JobHandler(
 
     /** Opens the queue, and reads from it, which fails if the token may only produce. */
     JobQueue<?> open(KvStore store) {
-        JobQueue<?> opened = store.queue(queue, codec, queueOptions.toArray(QueueOption[]::new));
+        JobQueue<?> opened = source == null ? open(store, codec, queueOptions) : openDeadLetters(store);
+        opened.schedules();
+        return opened;
+    }
+
+    private JobQueue<?> openDeadLetters(KvStore store) {
+        JobQueue<?> letters = open(store, codec, List.of()).deadLetters();
+        if (!queueOptions.isEmpty()) {
+            letters.configure(queueOptions.toArray(QueueOption[]::new)).join();
+        }
+        return letters;
+    }
+
+    <T> JobQueue<T> open(KvStore store, Codec<T> values, List<QueueOption> options) {
+        JobQueue<T> opened = store.queue(source == null ? queue : source, values, options.toArray(QueueOption[]::new));
         if (opened == null) {
             throw new SetupException(
                     methodName() + " cannot run on a mock of KvStore.", "Set quorate.jobs.enabled=false in this test.");
         }
-        opened.schedules();
         return opened;
     }
 

@@ -131,14 +131,19 @@ final class JobHandlerScanner {
     private JobHandler listener(QuorateListener listener, Target target) {
         String codecBean = resolve(listener.codec());
         Type payload = Payloads.of(target.method(), target.type());
+        String queue = resolve(listener.queue());
+        String source = resolve(listener.deadLettersOf());
+        check(queue.isEmpty() != source.isEmpty(), "Set either queue or deadLettersOf.");
+        Type stored = source.isEmpty() ? payload : Payloads.jobOfLetter(payload);
         return new JobHandler(
                 target.bean(),
                 target.method(),
                 invocable(target),
-                required("queue", listener.queue()),
+                source.isEmpty() ? queue : source + " (dead letters)",
+                source.isEmpty() ? null : source,
                 payload,
                 codecBean.isEmpty()
-                        ? beans.getBean(QuorateCodecs.class).forType(payload)
+                        ? beans.getBean(QuorateCodecs.class).forType(stored)
                         : beans.getBean(codecBean, Codec.class),
                 count("threads", required("threads", listener.threads())),
                 present(Stream.of(
@@ -168,6 +173,7 @@ final class JobHandlerScanner {
                 target.method(),
                 invocable(target),
                 properties.getSchedulePrefix() + required("name", scheduled.name()),
+                null,
                 String.class,
                 Codec.text(),
                 1,
@@ -234,17 +240,16 @@ final class JobHandlerScanner {
         if (first.recurrence() != null || second.recurrence() != null) {
             throw new SetupException(sharing + ".", "Give each @QuorateScheduled method a name of its own.");
         }
-        // Only a warning by default, because two versions of one job may share a queue on purpose.
         List<String> types = Stream.of(first.payload(), second.payload()).map(Payloads::name).distinct().toList();
         if (types.size() > 1) {
             String problem = sharing + ", but take " + String.join(" and ", types)
                     + ". Each job goes to either method, whatever its type.";
             String remedy = "Give each type its own queue, or use one listener that takes a polymorphic type.";
             if (properties.isFailOnConflictingListeners()) {
-                throw new SetupException(problem, remedy);
+                throw new SetupException(problem, remedy + " If both methods can handle every job, set"
+                        + " quorate.jobs.fail-on-conflicting-listeners=false.");
             }
-            LOG.warn(problem + " " + remedy + " To make this an error, set"
-                    + " quorate.jobs.fail-on-conflicting-listeners=true.");
+            LOG.warn(problem + " " + remedy);
         }
     }
 

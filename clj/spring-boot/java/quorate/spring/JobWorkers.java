@@ -4,7 +4,9 @@ import io.micrometer.observation.ObservationRegistry;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
+import java.util.IdentityHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
@@ -15,6 +17,7 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.boot.autoconfigure.AutoConfigurationPackages;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.thread.Threading;
@@ -46,7 +49,12 @@ final class JobWorkers
     private final List<HandlerPool> pools = new ArrayList<>();
     private List<JobHandler> handlers = List.of();
     private ObservationRegistry observations = ObservationRegistry.NOOP;
+    private Duration stopLimit = ChronoUnit.FOREVER.getDuration();
     private CompletableFuture<Void> stopped = new CompletableFuture<>();
+
+    /** Completes when the latest stop has waited long enough. */
+    private CompletableFuture<Void> stopping = CompletableFuture.completedFuture(null);
+
     private volatile boolean ready;
     private volatile boolean running;
     private volatile Thread closer;
@@ -70,11 +78,9 @@ final class JobWorkers
         handlers = new JobHandlerScanner(context.getBeanFactory()).scan();
         context.getBeanProvider(ObservationRegistry.class).ifUnique(registry -> observations = registry);
         // Draining ends by itself after the grace period.
-        Duration limit = Binder.get(context.getEnvironment())
-                .bind(PHASE_TIMEOUT, Duration.class)
-                .orElse(ChronoUnit.FOREVER.getDuration());
+        stopLimit = Binder.get(context.getEnvironment()).bind(PHASE_TIMEOUT, Duration.class).orElse(stopLimit);
         if (!handlers.isEmpty()) {
-            ClosingOrder.insert(context.getBeanFactory(), "quorateDrainOnClose", new DrainOnClose(limit));
+            ClosingOrder.insert(context.getBeanFactory(), "quorateDrainOnClose", new DrainOnClose());
         }
     }
 
@@ -119,31 +125,45 @@ final class JobWorkers
     }
 
     private void startPools() {
-        // All queues first, so that an application that fails to start neither changes a schedule nor runs a job.
+        // Owners and queues first, so that an application that fails to start neither changes a schedule nor runs a
+        // job. Opening a queue already stores its options.
+        String application = applicationName();
+        List<KeptSchedule> schedules = handlers.stream()
+                .filter(handler -> handler.recurrence() != null)
+                .map(handler -> setUp(handler, () -> KeptSchedule.of(store, handler, application)))
+                .toList();
         List<JobQueue<?>> queues = handlers.stream()
                 .<JobQueue<?>>map(handler -> setUp(handler, () -> handler.open(store)))
                 .toList();
-        List<KeptSchedule> schedules = handlers.stream()
-                .filter(handler -> handler.recurrence() != null)
-                .map(handler -> setUp(handler, () -> KeptSchedule.register(store, handler)))
-                .toList();
+        schedules.forEach(schedule -> setUp(schedule.handler(), schedule::register));
         stopped = new CompletableFuture<>();
-        KeptSchedule.watch(schedules, stopped);
+        Map<JobHandler, HandlerPool> byHandler = new IdentityHashMap<>();
         try {
             for (int i = 0; i < handlers.size(); i++) {
                 HandlerPool pool = new HandlerPool(handlers.get(i), observations, watchdog);
                 pool.start(queues.get(i), properties.getGracePeriod(), threadFactory(handlers.get(i)));
                 pools.add(pool);
+                byHandler.put(handlers.get(i), pool);
             }
         } catch (RuntimeException failure) {
-            stop();
+            stopPools().join();
             throw failure;
         }
+        KeptSchedule.watch(schedules, stopped, handler -> byHandler.get(handler).drain());
         if (properties.isKeepAlive() && !pools.isEmpty()) {
             List<HandlerPool> started = List.copyOf(pools);
             CompletableFuture<Void> end = stopped;
             Threads.start("quorate-keep-alive", false, () -> keepAlive(started, end));
         }
+    }
+
+    /** Applications without a name must differ too. Their package changes less often than their classes. */
+    private String applicationName() {
+        String name = context.getEnvironment().getProperty("spring.application.name", "").strip();
+        if (name.isEmpty() && AutoConfigurationPackages.has(context.getBeanFactory())) {
+            name = AutoConfigurationPackages.get(context.getBeanFactory()).stream().findFirst().orElse("");
+        }
+        return name.isEmpty() ? "application" : name;
     }
 
     private void keepAlive(List<HandlerPool> started, CompletableFuture<Void> end) throws InterruptedException {
@@ -176,63 +196,58 @@ final class JobWorkers
         return threads.name("quorate-work-" + handler.queue() + "-", 1).factory();
     }
 
+    /** Blocks until the jobs have ended. {@link DrainingLifecycle} calls this before any bean is stopped. */
     @Override
     public void stop() {
-        stopPools().join();
-    }
-
-    @Override
-    public void stop(Runnable callback) {
-        stopPools().thenRun(callback);
+        beginToStop().join();
     }
 
     /** Spring may destroy its beans without stopping them if the refresh fails late. */
     @Override
     public void destroy() {
-        if (running) {
-            stop();
-        }
+        stop();
     }
 
     /** Stops them in parallel: all stop taking jobs at once, and share one grace period. */
     private synchronized CompletableFuture<Void> stopPools() {
         running = false;
-        CompletableFuture<?>[] stopping = pools.stream().map(HandlerPool::drain).toArray(CompletableFuture<?>[]::new);
+        CompletableFuture<?>[] draining = pools.stream().map(HandlerPool::drain).toArray(CompletableFuture<?>[]::new);
         pools.clear();
         CompletableFuture<Void> end = stopped;
-        return CompletableFuture.allOf(stopping).thenRun(() -> end.complete(null));
+        return CompletableFuture.allOf(draining).thenRun(() -> end.complete(null));
     }
 
     /** Fails the job of a handler that is closing the context. Waits for a start in progress. */
-    private synchronized CompletableFuture<Void> stopForClosing() {
-        closer = Thread.currentThread();
-        List<HandlerPool> started = List.copyOf(pools);
-        // First, or another worker of this instance would take the failed job again.
-        CompletableFuture<Void> drained = stopPools();
-        started.forEach(HandlerPool::failJobOfThisThread);
-        return drained;
+    private synchronized CompletableFuture<Void> beginToStop() {
+        if (running) {
+            boolean closing = context.isClosed();
+            closer = closing ? Thread.currentThread() : null;
+            List<HandlerPool> started = List.copyOf(pools);
+            // First, or another worker of this instance would take the failed job again.
+            stopping = stopPools()
+                    .thenApply(ignored -> true)
+                    .completeOnTimeout(false, TimeUnit.MILLISECONDS.convert(stopLimit), TimeUnit.MILLISECONDS)
+                    .thenAccept(JobWorkers::warnUnless);
+            if (closing) {
+                started.forEach(HandlerPool::failJobOfThisThread);
+            }
+        }
+        return stopping;
     }
 
-    /** A lifecycle phase would be too late: none stops before the default one, which the jobs' beans may have. */
-    private final class DrainOnClose implements ApplicationListener<ContextClosedEvent> {
-        private final Duration limit;
-
-        DrainOnClose(Duration limit) {
-            this.limit = limit;
+    private static void warnUnless(boolean drained) {
+        if (!drained) {
+            LOG.warn("Shutdown continues without waiting for the running jobs, because " + PHASE_TIMEOUT
+                    + " has passed. Set it above quorate.jobs.grace-period.");
         }
+    }
 
+    /** Spring's executors become unusable on this event, which precedes the stopping of beans. */
+    private final class DrainOnClose implements ApplicationListener<ContextClosedEvent> {
         @Override
         public void onApplicationEvent(ContextClosedEvent event) {
-            if (event.getApplicationContext() != context) {
-                return;
-            }
-            boolean drained = stopForClosing()
-                    .thenApply(ignored -> true)
-                    .completeOnTimeout(false, TimeUnit.MILLISECONDS.convert(limit), TimeUnit.MILLISECONDS)
-                    .join();
-            if (!drained) {
-                LOG.warn("Shutdown continues without waiting for the running jobs, because " + PHASE_TIMEOUT
-                        + " has passed. Set it above quorate.jobs.grace-period.");
+            if (event.getApplicationContext() == context) {
+                stop();
             }
         }
 

@@ -1,14 +1,17 @@
 package quorate.spring;
 
 import clojure.java.api.Clojure;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import quorate.java.Codec;
@@ -23,6 +26,9 @@ import quorate.java.ScheduleOption;
  * Stores the schedule of an annotated method, and checks it while the application runs. After startup it writes only
  * if the first write found no room or a restore lost the schedule. Any other difference may be deliberate, so it is
  * only reported.
+ *
+ * <p>A schedule's payload is the name of the application that owns it, because two that shared it would take each
+ * other's ticks. One with an empty payload belongs to the first that stores it.
  */
 final class KeptSchedule {
     private static final Log LOG = LogFactory.getLog(KeptSchedule.class);
@@ -33,7 +39,12 @@ final class KeptSchedule {
     /** About an hour. Until then, the number of checks between two warnings doubles. */
     private static final int MOST_CHECKS_PER_WARNING = 360;
 
+    /** Reads any payload, since another program may have stored a schedule with this name. */
+    private static final Codec<String> OWNERS =
+            Codec.of(bytes -> new String(bytes, StandardCharsets.UTF_8), Codec.text()::encode).orData(String::valueOf);
+
     private enum Problem {
+        TAKEN,
         NO_SPACE,
         MISSING,
         DIFFERENT,
@@ -43,32 +54,70 @@ final class KeptSchedule {
     private final KvStore store;
     private final JobHandler handler;
     private final String name;
+    private final String application;
 
     /** What the last check found, or null if the schedule was missing. */
     private Recurrence seen;
 
     private Object seenInCluster;
+    private String takenBy;
     private boolean mustWrite = true;
     private Problem problem;
     private long checksWithProblem;
 
-    private KeptSchedule(KvStore store, JobHandler handler) {
+    private KeptSchedule(KvStore store, JobHandler handler, String application) {
         this.store = store;
         this.handler = handler;
+        this.application = application;
         name = handler.queue();
     }
 
-    /** Throws if the schedule cannot be stored, unless that is for lack of space. */
-    static KeptSchedule register(KvStore store, JobHandler handler) {
-        KeptSchedule schedule = new KeptSchedule(store, handler);
+    /** Only reads. Throws if the schedule belongs to another application. */
+    static KeptSchedule of(KvStore store, JobHandler handler, String application) {
+        KeptSchedule schedule = new KeptSchedule(store, handler, application);
+        // Finds out whether the store is a mock, which has no cluster.
+        schedule.ticks();
         schedule.seenInCluster = schedule.clusterId();
-        schedule.seen = schedule.read();
-        schedule.write();
+        Optional<Schedule<String>> stored = schedule.read();
+        if (schedule.otherOwner(stored) instanceof String owner) {
+            throw new SetupException(
+                    "The schedule " + schedule.name + " of " + handler.methodName() + " " + schedule.clash(owner),
+                    schedule.wayOutOfClash());
+        }
+        schedule.seen = stored.map(Schedule::recurrence).orElse(null);
         return schedule;
     }
 
-    /** Checks the schedules on one thread, until {@code end} completes. */
-    static void watch(List<KeptSchedule> schedules, CompletableFuture<Void> end) {
+    JobHandler handler() {
+        return handler;
+    }
+
+    /** Throws if the schedule cannot be stored, unless that is for lack of space. */
+    KeptSchedule register() {
+        write();
+        return this;
+    }
+
+    /** Null if the schedule is missing, or this application may have it. */
+    private String otherOwner(Optional<Schedule<String>> stored) {
+        return stored.map(Schedule::value).filter(owner -> !owner.isEmpty() && !owner.equals(application)).orElse(null);
+    }
+
+    private String clash(String owner) {
+        return "belongs to the application " + owner + ", not to " + application + ". Each tick would run in only one"
+                + " of them.";
+    }
+
+    private String wayOutOfClash() {
+        return "Give this application its own quorate.jobs.schedule-prefix. If it has only changed its"
+                + " spring.application.name, delete the schedule " + name + " and start it again.";
+    }
+
+    /**
+     * Checks the schedules on one thread, until {@code end} completes. {@code stopWorkers} gets the handler of one that
+     * another application has taken, as happens if both store it for the first time at once.
+     */
+    static void watch(List<KeptSchedule> schedules, CompletableFuture<Void> end, Consumer<JobHandler> stopWorkers) {
         if (schedules.isEmpty()) {
             return;
         }
@@ -77,15 +126,25 @@ final class KeptSchedule {
         Threads.start("quorate-schedules", true, () -> {
             long pause = FIRST_PAUSE.toMillis();
             while (!ended.await(pause, TimeUnit.MILLISECONDS)) {
-                schedules.stream().takeWhile(schedule -> !end.isDone()).forEach(KeptSchedule::checkOrReport);
+                schedules.stream()
+                        .takeWhile(schedule -> !end.isDone())
+                        .forEach(schedule -> schedule.checkOrReport(stopWorkers));
                 pause = Math.min(2 * pause, LONGEST_PAUSE.toMillis());
             }
         });
     }
 
-    private void checkOrReport() {
+    private void checkOrReport(Consumer<JobHandler> stopWorkers) {
         try {
-            check();
+            if (takenBy == null) {
+                check();
+                if (takenBy != null) {
+                    stopWorkers.accept(handler);
+                }
+            }
+            if (takenBy != null) {
+                report(Problem.TAKEN, clash(takenBy) + " So this instance no longer runs it. " + wayOutOfClash());
+            }
         } catch (RuntimeException thrown) {
             Throwable failure = thrown instanceof CompletionException ? thrown.getCause() : thrown;
             if (isReportedElsewhere(failure)) {
@@ -106,11 +165,16 @@ final class KeptSchedule {
 
     private void check() {
         Object cluster = clusterId();
-        Recurrence stored = read();
+        Optional<Schedule<String>> found = read();
         if (!Objects.equals(cluster, clusterId())) {
             // It is not known which of the two answered.
             return;
         }
+        takenBy = otherOwner(found);
+        if (takenBy != null) {
+            return;
+        }
+        Recurrence stored = found.map(Schedule::recurrence).orElse(null);
         if (Objects.equals(cluster, seenInCluster)) {
             // Whoever changed the schedule in the meantime came later, and wins.
             mustWrite &= Objects.equals(stored, seen);
@@ -144,21 +208,17 @@ final class KeptSchedule {
     }
 
     private JobQueue<String> ticks() {
-        return store.queue(name, Codec.text());
+        return handler.open(store, OWNERS, List.of());
     }
 
-    private Recurrence read() {
-        return ticks().schedules().stream()
-                .filter(schedule -> schedule.id().equals(name))
-                .map(Schedule::recurrence)
-                .findFirst()
-                .orElse(null);
+    private Optional<Schedule<String>> read() {
+        return ticks().schedules().stream().filter(schedule -> schedule.id().equals(name)).findFirst();
     }
 
     private void write() {
         Recurrence wanted = handler.recurrence();
         try {
-            ticks().schedule(name, "", wanted, ScheduleOption.skipIfUnfinished()).join();
+            ticks().schedule(name, application, wanted, ScheduleOption.skipIfUnfinished()).join();
         } catch (CompletionException wrapper) {
             if (wrapper.getCause() instanceof QuorateException failure && ":raft/no-space".equals(failure.code())) {
                 report(Problem.NO_SPACE, "is not stored yet, and will be when there is room. " + failure.getMessage());
@@ -167,9 +227,7 @@ final class KeptSchedule {
             throw wrapper;
         }
         if (seen != null && !seen.equals(wanted)) {
-            LOG.warn(handler.methodName() + " changed the schedule " + name + " from " + seen + " to " + wanted
-                    + ". If another service uses this name too, the two take each other's ticks;"
-                    + " give each its own quorate.jobs.schedule-prefix.");
+            LOG.info(handler.methodName() + " changed the schedule " + name + " from " + seen + " to " + wanted + ".");
         } else if (problem != null) {
             LOG.info("Stored the schedule " + name + ".");
         }

@@ -12,6 +12,7 @@ import java.util.Set;
 import java.util.stream.IntStream;
 import org.springframework.core.ResolvableType;
 import org.springframework.util.ClassUtils;
+import quorate.java.DeadLetter;
 import quorate.java.Job;
 
 /** Finds the type of the jobs that a listener takes. */
@@ -32,6 +33,15 @@ final class Payloads {
         }
         ResolvableType ofJob = parameters.isEmpty() ? ResolvableType.NONE : parameters.getFirst().getGeneric();
         return ofJob.resolve() == null ? byte[].class : resolved(ofJob, Set.of()).getType();
+    }
+
+    /** The type argument of a DeadLetter. Bytes if it has none. */
+    static Type jobOfLetter(Type payload) {
+        ResolvableType letter = ResolvableType.forType(payload);
+        if (letter.toClass() != DeadLetter.class) {
+            throw new IllegalArgumentException("With deadLettersOf, the method must take a DeadLetter.");
+        }
+        return letter.getGeneric().toClass() == Object.class ? byte[].class : letter.getGeneric().getType();
     }
 
     /** Replaces type variables at any depth. {@code enclosing} ends the recursion in a bound such as Comparable. */

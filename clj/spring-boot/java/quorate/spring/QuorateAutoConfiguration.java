@@ -1,5 +1,7 @@
 package quorate.spring;
 
+import static org.springframework.context.support.AbstractApplicationContext.LIFECYCLE_PROCESSOR_BEAN_NAME;
+
 import io.micrometer.core.instrument.binder.MeterBinder;
 import java.io.IOException;
 import net.javacrumbs.shedlock.core.LockProvider;
@@ -9,6 +11,8 @@ import org.springframework.boot.actuate.endpoint.SanitizingFunction;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.SearchStrategy;
+import org.springframework.boot.autoconfigure.context.LifecycleAutoConfiguration;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.health.autoconfigure.contributor.ConditionalOnEnabledHealthIndicator;
 import org.springframework.boot.health.contributor.HealthIndicator;
@@ -16,13 +20,14 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.support.DefaultLifecycleProcessor;
 import org.springframework.core.env.Environment;
 import org.springframework.integration.support.locks.LockRegistry;
 import quorate.java.KvStore;
 import quorate.shedlock.QuorateLockProvider;
 
 /** Configures a {@link KvStore} and what builds on it. Each bean gives way to one that the application defines. */
-@AutoConfiguration
+@AutoConfiguration(after = LifecycleAutoConfiguration.class)
 @Conditional(EnabledCondition.Starter.class)
 @EnableConfigurationProperties(QuorateProperties.class)
 public final class QuorateAutoConfiguration {
@@ -55,6 +60,19 @@ public final class QuorateAutoConfiguration {
     JobWorkers quorateJobWorkers(
             KvStore store, QuorateProperties properties, ConfigurableApplicationContext context, Watchdog watchdog) {
         return new JobWorkers(store, properties.getJobs(), context, watchdog);
+    }
+
+    @Bean
+    @Conditional(EnabledCondition.Jobs.class)
+    static DrainingLifecycle quorateDrainingLifecycle(ObjectProvider<JobWorkers> workers) {
+        return new DrainingLifecycle(workers);
+    }
+
+    /** Without such a bean, the context would create a processor that {@link DrainingLifecycle} never sees. */
+    @Bean(LIFECYCLE_PROCESSOR_BEAN_NAME)
+    @ConditionalOnMissingBean(name = LIFECYCLE_PROCESSOR_BEAN_NAME, search = SearchStrategy.CURRENT)
+    DefaultLifecycleProcessor quorateLifecycleProcessor() {
+        return new DefaultLifecycleProcessor();
     }
 
     @Configuration(proxyBeanMethods = false)

@@ -11,7 +11,9 @@ import java.lang.annotation.Target;
  *
  * <p>The method returns {@code void}, and takes the job's value, the {@link quorate.java.Job}, or both. If it returns,
  * the job is acknowledged; if it throws, the job is retried and eventually dead-lettered. It is called through the
- * bean's proxy, so a {@code @Transactional} method commits before the acknowledgement. A job runs at least once.
+ * bean's proxy, so a {@code @Transactional} method commits before the acknowledgement. It is rolled back if the job
+ * was interrupted. A write to Quorate that the method began and did not wait for fails the job if it fails. A job runs
+ * at least once.
  *
  * <p>A listener of a dead-letter queue takes a {@link quorate.java.DeadLetter}, such as {@code DeadLetter<Mail>}.
  *
@@ -24,7 +26,14 @@ import java.lang.annotation.Target;
 @Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
 public @interface QuorateListener {
     /** {@return the name of the queue} */
-    String queue();
+    String queue() default "";
+
+    /**
+     * Instead of {@link #queue}, takes the dead letters of a queue. {@link #codec} is then that of its jobs.
+     *
+     * @return the name of the queue in which the jobs have failed
+     */
+    String deadLettersOf() default "";
 
     /** {@return how many jobs this instance runs at once} */
     String threads() default "1";
@@ -32,7 +41,7 @@ public @interface QuorateListener {
     /** {@return the time after which a job is interrupted and fails, such as {@code 5m}; unlimited by default} */
     String timeout() default "";
 
-    /** {@return the attempts before a job is dead-lettered; 5 for a new queue} */
+    /** {@return the attempts before a job is dead-lettered; see {@link quorate.java.QueueOption#attempts}} */
     String attempts() default "";
 
     /** {@return the backoff before the first retry, which doubles with each attempt; {@code 1s} for a new queue} */
@@ -41,7 +50,7 @@ public @interface QuorateListener {
     /** {@return the longest backoff; {@code 1h} for a new queue} */
     String maxBackoff() default "";
 
-    /** {@return the largest fraction, from 0 to 1, by which a backoff is shortened at random; 0 for a new queue} */
+    /** {@return the largest fraction, from 0 to 1, by which a backoff is shortened at random; 0.2 by default} */
     String jitter() default "";
 
     /** {@return how many jobs all instances together run at once, up to 1000; unlimited for a new queue} */

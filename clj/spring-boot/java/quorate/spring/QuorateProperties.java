@@ -371,7 +371,7 @@ public class QuorateProperties {
         private String schedulePrefix = "";
 
         /** Whether startup fails, instead of warning, if two listeners of one queue take different types. */
-        private boolean failOnConflictingListeners;
+        private boolean failOnConflictingListeners = true;
 
         /** Creates the defaults. */
         public Jobs() {}

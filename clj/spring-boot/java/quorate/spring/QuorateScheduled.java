@@ -23,8 +23,8 @@ public @interface QuorateScheduled {
     String DISABLED = "-";
 
     /**
-     * Identifies the schedule across the cluster. Services that share a cluster should each set
-     * {@code quorate.jobs.schedule-prefix}, which is put before it.
+     * Identifies the schedule across the cluster. It belongs to the application that stored it first, and another one
+     * with the same name fails to start until it sets {@code quorate.jobs.schedule-prefix}, which is put before it.
      *
      * @return the name of the schedule and of its queue
      */

@@ -5,7 +5,6 @@ import static app.Apps.client;
 import static app.Apps.until;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
-import static org.assertj.core.api.InstanceOfAssertFactories.STRING;
 
 import java.io.IOException;
 import java.time.Duration;
@@ -32,9 +31,11 @@ import org.springframework.scheduling.annotation.Async;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Transactional;
 import quorate.java.Codec;
+import quorate.java.DeadLetter;
 import quorate.java.Job;
 import quorate.java.JobQueue;
 import quorate.java.KvStore;
+import quorate.java.QueueOption;
 import quorate.java.Recurrence;
 import quorate.spring.QuorateListener;
 import quorate.spring.QuorateScheduled;
@@ -343,33 +344,118 @@ class JobsTest {
     }
 
     @Test
-    void listenersOfDifferentTypesOnOneQueueAreReported(CapturedOutput output) {
+    void listenersOfDifferentTypesOnOneQueueStopTheStart() {
         try (var app = client(OneType.class).run()) {
             queue("inherited", "[{\"to\":\"ada\"}]");
             List<Object> seen = app.getBean(OneType.class).seen;
             until(() -> !seen.isEmpty());
             assertThat(seen).containsExactly(List.of(new Mail("ada")));
         }
-        assertThat(output).doesNotContain("both use the queue");
-        client(TwoTypes.class).run().close();
-        assertThat(output.getAll().lines().filter(line -> line.contains("both use the queue two-types")))
-                .singleElement(STRING)
-                .contains("WARN", "TwoTypes.one", "TwoTypes.many", "quorate.jobs.fail-on-conflicting-listeners");
+        assertThatThrownBy(client(TwoTypes.class)::run)
+                .hasMessageContainingAll("both use the queue two-types", "TwoTypes.one", "TwoTypes.many");
+    }
+
+    private static void startAs(String application, String prefix, String... arguments) {
+        client(Configurable.class)
+                .properties("spring.application.name=" + application, "quorate.jobs.schedule-prefix=" + prefix)
+                .run(arguments)
+                .close();
+    }
+
+    /** Two services with the same schedule used to take each other's ticks. */
+    @Test
+    void aScheduleBelongsToTheFirstApplicationThatStoresIt() {
+        JobQueue<String> ticks = queue("owned.configurable");
+        // As release 0.6.0 stores it.
+        ticks.schedule("owned.configurable", "", Recurrence.every(Duration.ofHours(1))).join();
+        startAs("billing", "owned.", "--every=1h");
+        startAs("billing", "owned.", "--every=2h");
+        assertThatThrownBy(() -> startAs("search", "owned.", "--every=3h", "--attempts=9"))
+                .hasStackTraceContaining("belongs to the application billing, not to search")
+                .hasStackTraceContaining("quorate.jobs.schedule-prefix");
+        assertThat(ticks.schedules().getFirst().recurrence()).isEqualTo(Recurrence.every(Duration.ofHours(2)));
+        assertThat(ticks.options().attempts()).isOne();
+        startAs("search", "search.", "--every=3h");
+
+        ticks.unschedule("owned.configurable").join();
+        startAs("invoicing", "owned.", "--every=2h");
+        assertThat(ticks.schedules().getFirst().value()).isEqualTo("invoicing");
     }
 
     @Test
-    void replacingAScheduleWithADifferentOneIsReported(CapturedOutput output) {
-        for (String same : List.of("--every=1h", "--every=60m")) {
-            client(Configurable.class).run("--quorate.jobs.schedule-prefix=billing.", same).close();
+    void anInstanceLeavesTheTicksOfAnApplicationThatStoredTheScheduleAtTheSameTime(CapturedOutput output) {
+        try (var app = client(Configurable.class).run("--quorate.jobs.schedule-prefix=raced.", "--every=1h")) {
+            queue("raced.configurable")
+                    .schedule("raced.configurable", "search", Recurrence.every(Duration.ofHours(1)))
+                    .join();
+            until(() -> output.getAll().contains("So this instance no longer runs it"));
+            until(() -> Thread.getAllStackTraces().keySet().stream()
+                    .noneMatch(thread -> thread.getName().startsWith("quorate-work-raced.")));
+            assertThat(queue("raced.configurable").schedules().getFirst().value()).isEqualTo("search");
         }
-        for (int start = 0; start < 2; start++) {
-            client(Configurable.class).run("--quorate.jobs.schedule-prefix=search.", "--cron=0 0  3 * * mon").close();
+    }
+
+    static class FailingLate {
+        @Autowired
+        KvStore store;
+
+        private void failToWrite() {
+            store.queue("late-full", Codec.text(), QueueOption.timeout(Duration.ofMillis(100))).put("refused");
         }
-        assertThat(output).doesNotContain("changed the schedule");
-        client(Configurable.class).run("--quorate.jobs.schedule-prefix=billing.", "--cron=0 0 3 * * *").close();
-        assertThat(output.getAll().lines().filter(line -> line.contains("changed the schedule billing.configurable")))
-                .singleElement(STRING)
-                .contains("WARN", "Configurable.run", "PT1H", "0 0 3 * * *", "quorate.jobs.schedule-prefix");
+
+        @QuorateListener(queue = "late-write", attempts = "1")
+        void listen(String job) {
+            failToWrite();
+        }
+
+        @QuorateScheduled(name = "late-tick", cron = "0 0 3 1 1 *")
+        void tick() {
+            failToWrite();
+        }
+    }
+
+    @Test
+    void aWriteThatAMethodDidNotWaitForFailsItsJob() {
+        STORE.queue("late-full", Codec.text(), QueueOption.limit(1)).put("filler").join();
+        try (var app = client(FailingLate.class).run()) {
+            queue("late-tick").runSchedule("late-tick").join();
+            for (JobQueue<String> queue : List.of(queue("late-write", "job"), queue("late-tick"))) {
+                until(() -> queue.stats().dead() + queue.stats().completed() == 1);
+                assertThat(queue.deadLetters().jobs(null, 1).jobs()).singleElement()
+                        .satisfies(letter -> assertThat(letter.value().reason()).contains("is full"));
+            }
+        }
+    }
+
+    static class Mourning {
+        final List<Mail> letters = new CopyOnWriteArrayList<>();
+
+        @QuorateListener(queue = "mourned", attempts = "1")
+        void fail(Mail mail) throws IOException {
+            throw new IOException("No such address.");
+        }
+
+        @QuorateListener(deadLettersOf = "mourned", attempts = "7")
+        void mourn(DeadLetter<Mail> letter) {
+            letters.add(letter.job());
+        }
+    }
+
+    @Test
+    void aListenerCanTakeTheDeadLettersOfAQueue() {
+        JobQueue<String> queue = queue("mourned", "{\"to\":\"ada\"}");
+        try (var app = client(Mourning.class).run()) {
+            List<Mail> letters = app.getBean(Mourning.class).letters;
+            until(() -> letters.equals(List.of(new Mail("ada"))) && queue.stats().dead() == 0);
+            assertThat(queue.deadLetters().options().attempts()).isEqualTo(7);
+        }
+    }
+
+    static class ReturningAFuture {
+        @QuorateListener(queue = "never")
+        CompletableFuture<Void> run(String job) {
+            return new CompletableFuture<>();
+        }
     }
 
     static class Asynchronous {
@@ -396,6 +482,7 @@ class JobsTest {
                         .hasStackTraceContaining(message));
         assertThatThrownBy(client(Slow.class)::run).hasMessageContaining("Define the property in ${slow}");
         assertThatThrownBy(client(Asynchronous.class)::run).hasMessageContaining("not be @Async");
+        assertThatThrownBy(client(ReturningAFuture.class)::run).hasMessageContaining("must return void");
         assertThatThrownBy(() -> client(Configurable.class, Clashing.class).run("--every=1s"))
                 .hasMessageContaining("both use the queue configurable");
     }

@@ -21,6 +21,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Consumer;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
@@ -38,6 +39,7 @@ import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationListener;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
@@ -83,6 +85,10 @@ class LifecycleTest {
             switch (job) {
                 case "exit" -> {
                     context.getBean(QuorateLockRegistry.class).obtain("held-at-exit").lock();
+                    Duration hour = Duration.ofHours(1);
+                    context.getBean(LockProvider.class)
+                            .lock(new LockConfiguration(Instant.now(), "held-at-exit", hour, Duration.ZERO))
+                            .orElseThrow();
                     System.exit(3);
                 }
                 case "close" -> System.exit(SpringApplication.exit(context, () -> 4));
@@ -261,23 +267,49 @@ class LifecycleTest {
         }
     }
 
+    /** Spring skips the listeners after one that throws, and publishes no event before it stops or pauses. */
     @Test
-    void aRunningJobCanUseEveryBeanUntilItEnds() {
-        JobQueue<String> queue = queue("uses-beans", "job");
-        var app = client(ThreadPoolTaskExecutor.class, Gateway.class, GatewayUser.class)
-                .run("--quorate.jobs.grace-period=1h");
+    void aRunningJobCanUseEveryBeanUntilItEndsHoweverTheContextStops() {
+        Map<String, Consumer<ConfigurableApplicationContext>> ways = Map.of(
+                "close", ConfigurableApplicationContext::close,
+                "stop", ConfigurableApplicationContext::stop,
+                "pause", ConfigurableApplicationContext::pause,
+                "close with a failing listener", app -> {
+                    app.addApplicationListener(event -> assertThat(event).isNotInstanceOf(ContextClosedEvent.class));
+                    app.close();
+                });
+        Class<?>[] beans = {ThreadPoolTaskExecutor.class, Gateway.class, GatewayUser.class};
+        ways.forEach((way, stop) -> assertJobOutlasts(way, client(beans).run("--quorate.jobs.grace-period=1h"), stop));
+
+        var plain = new AnnotationConfigApplicationContext();
+        Map<String, Object> values = Map.of("quorate.servers", Apps.CLUSTER.clientAddresses());
+        plain.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", values));
+        plain.register(beans);
+        plain.register(QuorateAutoConfiguration.class);
+        plain.refresh();
+        assertJobOutlasts("stop without Spring Boot", plain, ConfigurableApplicationContext::stop);
+    }
+
+    private static void assertJobOutlasts(
+            String way, ConfigurableApplicationContext app, Consumer<ConfigurableApplicationContext> stop) {
+        JobQueue<String> queue = STORE.queue("uses-beans", Codec.text());
+        queue.delete().join();
+        queue.put("job").join();
         GatewayUser user = app.getBean(GatewayUser.class);
-        Thread closer = new Thread(app::close);
-        try {
-            until(() -> user.began.getCount() == 0);
-            closer.start();
-            until(() -> closer.getState() == Thread.State.WAITING || closer.getState() == Thread.State.TIMED_WAITING);
-        } finally {
-            user.finish.complete(null);
+        Thread stopping = new Thread(() -> stop.accept(app));
+        try (app) {
+            try {
+                until(() -> user.began.getCount() == 0);
+                stopping.start();
+                until(() -> stopping.getState().name().endsWith("WAITING"));
+                assertThat(user.gateway.isRunning()).as(way).isTrue();
+            } finally {
+                user.finish.complete(null);
+            }
+            until(() -> !stopping.isAlive() && queue.stats().jobs() == 0);
+            assertThat(queue.stats().completed()).as(way).isOne();
+            assertThat(user.gateway.isRunning()).as(way).isFalse();
         }
-        until(() -> !closer.isAlive());
-        until(() -> queue.stats().jobs() == 0);
-        assertThat(queue.stats().completed()).isOne();
     }
 
     static class Importer {
