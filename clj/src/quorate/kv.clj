@@ -196,7 +196,7 @@
   `:raft/unavailable` until all members support them.
 
   `:while grant` fences this or any other write with the fencing token of a `quorate.locks` grant: it fails with
-  `:locks/lost` unless the lock is still held."
+  `:locks/lost` unless the lock is still held. A Lock that the thread holds does the same; see `quorate.locks/lock`."
   ([store key value] (put! store key value nil))
   ([store key value opts]
    (let [opts (options/check! `put! put-options opts)]

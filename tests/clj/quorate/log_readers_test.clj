@@ -124,7 +124,7 @@
 
 (deftest entries-read-in-a-transaction-are-consumed-only-if-it-commits
   (doseq [pairs        pair-readers
-          [opts seen?] [[nil false] [nil true] [manual true]]
+          [opts seen?] [[{:strict? false} false] [nil true] [manual true]]
           :let         [log (log-of (range 30))]]
     (with-open [r (q/reader log :r opts)]
       (let [pair! (pairs r)
@@ -211,7 +211,7 @@
           :let [log   (log-of (range 9))
                 send! node/request!
                 late  (promise)]]
-    (with-open [r (q/reader log :r)]
+    (with-open [r (q/reader log :r {:strict? false})]
       (with-redefs [node/request! (fn [rt kind operation & more]
                                     (let [submit #(apply send! rt kind operation more)]
                                       (if (and (= :seen operation) (deliver late submit)) (Answer.) (submit))))]

@@ -5,6 +5,7 @@ import clojure.lang.ExceptionInfo;
 import clojure.lang.IFn;
 import java.util.concurrent.CompletableFuture;
 import quorate.impl.Answer;
+import quorate.impl.Scope;
 
 /** Submits commands to a state machine, from a member or a client. Without a codec, results pass unchanged. */
 record Commands<C, R>(Object node, Codec<C> commands, Codec<R> results) {
@@ -31,7 +32,7 @@ record Commands<C, R>(Object node, Codec<C> commands, Codec<R> results) {
         Callback callback = new Callback();
         return (CompletableFuture<R>) Clj.asked(() -> {
             NEW_ENTRY.invoke(node, entry, callback);
-            return callback.future;
+            return Scope.note(callback.future);
         });
     }
 

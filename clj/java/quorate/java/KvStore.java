@@ -587,6 +587,7 @@ public final class KvStore implements AutoCloseable {
     /**
      * Returns a distributed lock with a fencing token, which is released if its holder dies. It is reentrant by name:
      * the holding thread can lock and unlock it through any object from this store, including those of {@link #lock}.
+     * It fences that thread's writes and transactions on this store.
      *
      * <p>No lock is granted without a quorum, so prefer {@link Lock#tryLock(long, TimeUnit)}. That acquires a free lock
      * however short its timeout, waiting up to the command timeout for the reply. It returns false once its timeout has
@@ -601,14 +602,14 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Like {@link #fencedLock}, but without a fencing token, and {@code unlock} returns normally after a loss.
+     * The same as {@link #fencedLock}.
      *
      * @param name identifies the lock across the cluster
      * @return a lock whose {@code unlock} waits up to a second for the release to commit
      */
     public Lock lock(String name) {
         Args.given(name, "name");
-        return Locks.lock(structures(), keys.key(name));
+        return Locks.fencedLock(structures(), keys.key(name));
     }
 
     /**
@@ -633,7 +634,8 @@ public final class KvStore implements AutoCloseable {
      * @param role identifies the role across the cluster
      * @param note visible to others through {@link #leader}; may be null
      * @param action runs on its own thread whenever this process is elected, and is interrupted if it loses the role.
-     *     When it returns or throws, the next candidate takes over and this process campaigns again
+     *     When it returns or throws, the next candidate takes over and this process campaigns again. Its writes are
+     *     fenced as under a {@link #fencedLock}
      * @return a handle whose {@code close} interrupts the action and waits for it
      */
     public Registration lead(String role, String note, Action<Grant> action) {

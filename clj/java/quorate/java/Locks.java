@@ -14,10 +14,6 @@ final class Locks {
 
     private Locks() {}
 
-    static Lock lock(Object store, Object name) {
-        return fencedLock(store, name);
-    }
-
     static FencedLock fencedLock(Object store, Object name) {
         return new FencedClusterLock((Lock) Clj.call(() -> LOCK.invoke(store, name)), store, name);
     }

@@ -178,7 +178,7 @@ public class View<T> implements AutoCloseable {
         if (TRANSACTION.invoke() != null && !condition.test(raw())) {
             return CompletableFuture.completedFuture(false);
         }
-        return send(change, done -> true).exceptionally(View::refused);
+        return Clj.noted(send(change, done -> true).exceptionally(View::refused));
     }
 
     private static boolean refused(Throwable failure) {

@@ -79,6 +79,14 @@
     (is (re-matches (re-pattern (str "quorate lock, pid " (.pid (java.lang.ProcessHandle/current)) " on \\S+: true"))
                     (str (deref note 0 nil))))))
 
+(deftest more-permits-do-not-admit-a-caller-beside-a-holder
+  (let [holder (call *http* "POST /_locks/permits?ttl=600")
+        waiter (call *http* "POST /_locks/permits?ttl=600&permits=2")]
+    (is (= [true false] (map (comp :held :json) [holder waiter])))
+    (release *http* holder)
+    (is (= 200 (:status (renew *http* waiter))))
+    (release *http* waiter)))
+
 (deftest a-retried-acquisition-does-not-wait-behind-itself
   (let [ask   http/ask
         calls (atom 0)

@@ -13,10 +13,12 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.data.watches :as watches]
+            [quorate.impl.kv.fence :as fence]
             [quorate.impl.kv.notices :as notices]
             [quorate.impl.node :as node]
             [quorate.impl.printing :as printing]
-            [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
+            [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
            (quorate.impl.data EntryMap EntrySet NewCell)
@@ -82,7 +84,10 @@
   [cache view source! f check timeout-ms]
   (let [check-cluster (notices/same-cluster (.-rt ^Cache cache))
         source!       #(let [source (source!)] (check-cluster) source)
-        made          (pipeline/change! cache source! f check timeout-ms)]
+        ;; The pipeline's commands combine the updates of several threads, so they cannot carry one thread's locks.
+        made          (if (scopes/holds (.-rt ^Cache cache))
+                        :transact
+                        (pipeline/change! cache source! f check timeout-ms))]
     (if (= :transact made)
       (mapv #(view/plain view %)
             (transaction/transact! cache #(transaction/change! (transaction/running-here) (source!) f check)
@@ -148,12 +153,12 @@
           t
           (do (transaction/add! t (handle/source! h timeout-ms) n (some->> @validator (partial validate)))
               nil)
-          ;; The store's atomic addition supports no validators, and `added` passes no expiry.
-          (or @validator (view/expiry view))
+          ;; The store's atomic addition supports no validators, and `added` passes no expiry or fence.
+          (or @validator (view/expiry view) (scopes/holds (.-rt cache)))
           (send! this (fn [value] ((change/adding n) (constantly value))))
 
           :else
-          (added cache (handle/last-source h) n timeout-ms)))))
+          (scopes/begun! (added cache (handle/last-source h) n timeout-ms))))))
   (inside [_] [cache (handle/source! h timeout-ms) timeout-ms])
   (handle-of [_] [h timeout-ms])
   (await! [_]
@@ -166,7 +171,8 @@
       (watches/await! cache w)))
   (delete! [_]
     (transaction/check-outside "d/delete!")
-    (deletion/delete! (.-rt cache) h timeout-ms))
+    (fence/check-held! (.-rt cache))
+    (scopes/begun! (deletion/delete! (.-rt cache) h timeout-ms)))
 
   IAtom2
   (swap [this f] (nth (change! this (fn [read-value] (f (read-value)))) 1))

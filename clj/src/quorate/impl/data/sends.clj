@@ -4,6 +4,7 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.scopes :as scopes]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayList)
            (java.util.concurrent LinkedBlockingQueue)
@@ -14,14 +15,14 @@
 
 (def ^:private ^:const waiting-max "Maximum queued updates per reference." 65536)
 
-(deftype-once Sends [lane callbacks ^LinkedBlockingQueue waiting])
+(deftype-once Sends [rt lane callbacks ^LinkedBlockingQueue waiting])
 
-(deftype-once ^:private Sent [f precondition ^Answer answer])
+(deftype-once ^:private Sent [f precondition holds ^Answer answer])
 
 (defn sends
   "An empty update queue that runs on the node's pool."
-  [{:keys [pool callbacks] :as _rt}]
-  (Sends. (task-queues/lane pool) callbacks (LinkedBlockingQueue. (int waiting-max))))
+  [{:keys [pool callbacks] :as rt}]
+  (Sends. rt (task-queues/lane pool) callbacks (LinkedBlockingQueue. (int waiting-max))))
 
 (defn overwriting
   "Marks the update function `f` as one that sets an atom outright, and accepts nil in place of an undecodable value."
@@ -90,12 +91,12 @@
             (answer! sends all (repeat [nil t]))))))))
 
 (defn- drain!
-  "Commits all queued updates; see [[commit!]]."
+  "Commits all queued updates, each fenced by the locks that its sender held; see [[commit!]]."
   [^Sends sends change! check]
   (let [all (ArrayList.)]
     (.drainTo ^LinkedBlockingQueue (.-waiting sends) all)
-    (when-not (.isEmpty all)
-      (commit! sends (vec (.toArray all)) change! check))))
+    (doseq [part (into [] (partition-by #(.-holds ^Sent %)) all)]
+      (scopes/under (.-holds ^Sent (first part)) #(commit! sends part change! check)))))
 
 (defn send!
   "Queues `f`, a function of the current value, and returns a CompletableFuture of the new value. It fails if
@@ -103,7 +104,7 @@
   `:raft/overloaded` or `:raft/shutdown`."
   ^Answer [^Sends sends f precondition change! check]
   (let [answer (Answer.)]
-    (when-not (.offer ^LinkedBlockingQueue (.-waiting sends) (Sent. f precondition answer))
+    (when-not (.offer ^LinkedBlockingQueue (.-waiting sends) (Sent. f precondition (scopes/holds (.-rt sends)) answer))
       (throw (errors/error :raft/overloaded
                            (str waiting-max
                                 " updates are already queued for this reference. Wait for some to finish, then retry.")
@@ -111,4 +112,4 @@
     ;; A full lane is harmless, because each task drains the whole queue.
     (when (= :ended (task-queues/offer! (.-lane sends) (fn [] (drain! sends change! check))))
       (throw (errors/error :raft/shutdown "The store was closed.")))
-    answer))
+    (scopes/begun! answer)))

@@ -5,8 +5,6 @@
   The snapshot may be stale, and across partitions inconsistent. The guards detect that for a body that writes. For one
   that only reads, or throws, `quorate.impl.data.validation` does."
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.keys :as keys]
-            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
@@ -199,17 +197,13 @@
   (when (= :unchanged kind)
     (subscription/catch-up! cache source (or (:mod-revision current) (declare-prefix! cache source timeout-ms)))))
 
-(defn- with-fence
-  "Prepends a guard that `grant` is still held."
-  [grant guards]
-  (let [[[kind entry token]] (:if (fence/guarded nil grant))]
-    (into [[kind (keys/encode kv-op/typed-space entry) token]] guards)))
-
 (defn- command!
-  "Submits `writes` with `guards`, fenced by `grant` if given. Returns the outcome. Throws ex-info `:locks/lost`."
+  "Submits `writes` with `guards`, fenced by `grant` if given, and by the thread's locks if there are writes. Returns
+  the outcome. Throws ex-info `:locks/lost`."
   [^Cache cache grant guards writes timeout-ms]
-  (let [outcome @(change/commit! (.-rt cache) :dosync (if grant (with-fence grant guards) guards) writes timeout-ms)]
-    (if grant (fence/outcome outcome) outcome)))
+  (let [fence  (if (seq writes) (fence/of (.-rt cache) grant) grant)
+        guards (if fence (into (fence/encoded-guards fence) guards) guards)]
+    (fence/outcome fence @(change/commit! (.-rt cache) :dosync guards writes timeout-ms))))
 
 (defn- owned
   "A vector of `[(owner x) operation]` for each of the `(operations x)` of each `x` in `xs`."

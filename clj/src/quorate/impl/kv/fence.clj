@@ -69,11 +69,10 @@
 
 (defn outcome
   "Hides the guards of `fence`, which may be nil, from `outcome`. Throws ex-info `:locks/lost` if one of them failed."
-  ([result] (outcome {} result))
-  ([fence {:keys [failed-guard] :as outcome}]
-   (if (and fence failed-guard)
-     (let [place (- (long failed-guard) (count (grants fence)))]
-       (if (neg? place)
-         (throw (lost (nth (grants fence) failed-guard)))
-         (assoc outcome :failed-guard place)))
-     outcome)))
+  [fence {:keys [failed-guard] :as outcome}]
+  (if (and fence failed-guard)
+    (let [place (- (long failed-guard) (count (grants fence)))]
+      (if (neg? place)
+        (throw (lost (nth (grants fence) failed-guard)))
+        (assoc outcome :failed-guard place)))
+    outcome))
