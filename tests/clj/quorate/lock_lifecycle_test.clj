@@ -68,7 +68,7 @@
   (let [lock (doto (l/lock *a* :lost) .lock)]
     (kv/delete-range!! *a* [:quorate.locks/line :lost])
     (is (= :locks/lost (eventually #(error-of (doto lock .lock .unlock)))))
-    (.unlock lock)
+    (is (= :locks/lost (error-of (.unlock lock))))
     (is (.tryLock lock))
     (.unlock lock)
     (is (eventually #(empty? (l/locks *a*))))))

@@ -61,12 +61,20 @@ public final class Scope {
         return watched;
     }
 
-    /** The fences of this thread's scopes, oldest first; null if it has no scope. */
+    /** The fences of this thread's scopes, oldest first, or null if there are none. */
     public static List<Object> fences() {
         List<Scope> open = OPEN.get();
-        return open == null
-                ? null
-                : open.stream().filter(scope -> scope.fence != null).map(scope -> scope.fence).toList();
+        if (open == null) {
+            return null;
+        }
+        List<Object> fences = null;
+        for (Scope scope : open) {
+            if (scope.fence != null) {
+                fences = fences == null ? new ArrayList<>(1) : fences;
+                fences.add(scope.fence);
+            }
+        }
+        return fences;
     }
 
     /** True if this thread opened the scope. */
