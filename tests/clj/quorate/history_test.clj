@@ -66,11 +66,12 @@
   (let [earlier {:process 1, :flavour :java, :token 1, :acquired 10, :releasing 20, :released 21, :seen 0, :written 1}
         later   {:process 2, :flavour :java, :token 2, :acquired 30, :releasing 40, :released 41, :seen 1, :written 2}
         late    (assoc earlier :releasing 35, :released 36, :unlock-error :locks/lost)
+        told    (assoc later :unlock-error :locks/lost)
         report  {:where :lock-lost, :key :contested, :token 1}]
     (are [expected holds reports] (= expected (mapv :violation (locks/violations holds reports)))
       []                                         [earlier later]                            []
       [:loss-not-reported :holders-out-of-order] [late later]                               []
       []                                         [late later]                               [report]
       [:unlock-ignored-a-loss]                   [(dissoc late :unlock-error) later]        [report]
-      [:loss-not-reported :holders-out-of-order] [earlier (assoc later :token 0)]           []
+      [:loss-not-reported :holders-out-of-order] [earlier (assoc told :token 0)]            []
       [:previous-holders-write-missed]           [earlier (assoc later :seen 0)]            [])))

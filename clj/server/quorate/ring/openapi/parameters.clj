@@ -62,7 +62,7 @@
    :lock/id          [(assoc string :format "uuid") "A random UUID, which makes the request idempotent."]
    :lock/ttl         [(assoc (integer 1 86400) :default 15) "Seconds that the ticket lasts after each request."]
    :fencing_token    [positive "The token field of the holder or waiter." :required]
-   :permits          [(assoc (integer 1 Integer/MAX_VALUE) :default 1) "Concurrent holders; all callers must agree."]
+   :permits          [(assoc (integer 1 Integer/MAX_VALUE) :default 1) "Concurrent holders; the smallest applies."]
    :note             [(assoc string :maxLength 512) "Shown on inspection. At most 512 bytes."]
    :id               [string "A job id that the client chose. Excludes ref."]
    :ref              [nonempty "A generated job id, or the ref field of a listing."]
