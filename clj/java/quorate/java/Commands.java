@@ -14,7 +14,7 @@ record Commands<C, R>(Object node, Codec<C> commands, Codec<R> results) {
     /** What the state machine returns to Clojure for {@code result}. */
     static <R> Object encoded(Codec<R> results, R result) {
         try {
-            return results == null ? result : Bytes.write(results, result);
+            return results == null ? result : Edn.inAnyOrder(() -> Bytes.write(results, result));
         } catch (Throwable failure) {
             // Returned, because throwing would let this codec affect the state.
             return new ExceptionInfo(

@@ -105,7 +105,7 @@ class StaleMutatorsTest {
     }
 
     @Test
-    void inAnOutageTheyFailExceptForACachedLookup() {
+    void inAnOutageTheyFail() {
         try (TestCluster<KvStore> cluster = TestCluster.start(
                 3, name -> Fixtures.server(name).set("default-command-timeout", 5_000))) {
             cluster.untilLeader();
@@ -116,7 +116,7 @@ class StaleMutatorsTest {
             cluster.partition("a");
 
             calls.values().forEach(StaleMutatorsTest::start);
-            assertEquals("v", cached.computeIfAbsent("k", key -> "other"));
+            assertEquals("v", cached.get("k"));
             assertFalse(set.removeAll(List.of()));
             assertAll(calls.entrySet().stream().map(call -> () -> {
                 Throwable failure = assertThrows(ExecutionException.class, call.getValue()::get, call.getKey());
@@ -125,7 +125,7 @@ class StaleMutatorsTest {
             }));
 
             cluster.node("a").close();
-            assertEquals("v", cached.computeIfAbsent("k", key -> "other"));
+            assertThrows(QuorateException.class, () -> cached.computeIfAbsent("k", key -> "other"));
         }
     }
 
