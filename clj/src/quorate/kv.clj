@@ -118,8 +118,8 @@
       :connect-timeout-ms   10000; raise it to wait for a cluster that is still starting
       :this-server          the name in `d/members` and of lock holders (\"client-\" and a random suffix)
       :group                a group of `quorate.raft/start-group`
-      :throw-when-failed?   true: once the client has failed (see below), reading an atom, map or set of `quorate.data`
-                            throws too, instead of returning its last value
+      :throw-when-failed?   true; with false, the atoms, maps and sets of `quorate.data` keep returning their last
+                            values once the client has failed (see below)
 
   `(doc quorate.raft.configuration)` lists all keys.
 

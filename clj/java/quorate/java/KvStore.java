@@ -528,9 +528,8 @@ public final class KvStore implements AutoCloseable {
      * retried on conflict, so it must not block or have side effects. Futures inside it complete immediately. Direct
      * calls such as {@link #put} and {@link #get} are rejected there; use {@link #value} for a single key.
      *
-     * <p>While this process has a leader, the outcome is strictly serializable, even if the body only reads or throws.
-     * In an outage such a body is answered from the cache, which may be stale, unless the setting
-     * {@code transaction-consistency} or {@link #atomically(Supplier, Consistency)} says otherwise.
+     * <p>The outcome is strictly serializable, even if the body only reads or throws, so the call fails in an outage.
+     * To have such a body answered from the cache instead, see {@link #atomically(Supplier, Consistency)}.
      *
      * @param body uses structures that are already open; if it throws, nothing is written and the exception propagates
      * @param <T> the type of the result
