@@ -13,8 +13,9 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private flag
-  "Flags accept any truthy or falsey value, since callers pass results of `seq` or `some`."
-  ["any value" any?])
+  "Flags accept other truthy values, since callers pass results of `seq` or `some`. But \"false\", \"\" and 0, as from
+  an environment variable, would count as true."
+  ["true or false" #(not (or (string? %) (number? %)))])
 
 (def ^:private revision ["a revision (a non-negative integer)" nat-int?])
 
@@ -41,6 +42,12 @@
    :keep-alive?   flag
    :detach-on-close? flag
    :paused?       flag
+   :interrupt?    flag
+   :strict?       flag
+   :unverified?   flag
+   :partial?      flag
+   :sorted?       flag
+   :meta          ["a map" map?]
    :concurrency   ["an integer from 1 to 1000" #(and (pos-int? %) (<= (long %) 1000))]
    :retry-max-ms  ms
    :retry-jitter  ["a number from 0 to 1" #(and (number? %) (<= 0.0 (double %) 1.0))]
@@ -71,11 +78,14 @@
    :from-version    ["a non-negative integer" nat-int?]
    :migrate         ["a function (fn [state to] state')" ifn?]
 
+   :skip-undecodable?   flag
    :undecodable-ms      ["a non-negative number of milliseconds" nat-int?]
    :thread-factory      ["a java.util.concurrent.ThreadFactory" #(instance? ThreadFactory %)]
    :on-drained          ["a function without arguments" #(instance? Runnable %)]
    :skip-unknown-tags?  flag
-   :skip-if-unfinished? flag})
+   :skip-if-unfinished? flag
+   :replace-options?    flag
+   :lose-moved-keys?    flag})
 
 (def ^:private meanings
   "A description and a predicate for each option's valid values. Unlisted options accept anything, including nil."
