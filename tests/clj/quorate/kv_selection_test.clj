@@ -4,9 +4,12 @@
             [quorate.clusters :refer [error-of]]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-txn :as txn]
+            [quorate.impl.futures :as futures]
+            [quorate.impl.kv.reads :as reads]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
             [quorate.queues :as q]
+            [quorate.ring.api :as api]
             [quorate.shared-stores :as stores])
   (:import (java.time Instant LocalDate)
            (java.util Date HashMap)))
@@ -93,6 +96,17 @@
           (is (= 10000 (:count (kv/delete-range!! store nil)))))
         (is (= [[1] (start [:a 4096]) (start [:z/z 3192]) [1]] @starts))))))
 
+(deftest a-deletion-needs-no-right-to-read
+  (with-store
+    (fn [store]
+      (kv/txn!! store {:then (for [i (range 9000)] [:put [:e i] i])})
+      (let [reads (atom 0)]
+        (with-redefs [reads/key-after (fn [& _]
+                                        (swap! reads inc)
+                                        (futures/failed (ex-info "Denied." {:error :raft/denied})))]
+          (is (= :raft/denied (error-of (kv/delete-range!! store [:e] {:to [:e 3.0]}))) "unless it has a bound")
+          (is (= [9000 2] [(:count (kv/delete-range!! store [:e])) @reads])))))))
+
 ;; It was once no condition, so two callers that had both read a missing key both wrote it.
 (deftest the-revision-nil-requires-a-missing-key
   (with-store
@@ -102,6 +116,15 @@
                (map :succeeded? [(kv/put!! store :seat 1 opts) (kv/put!! store :seat 2 opts)
                                  (kv/add!! store :seat 1 opts) (kv/delete!! store :seat opts)])))
         (is (= 1 (:value (kv/get!! store :seat))))))))
+
+(deftest an-addition-over-http-keeps-the-expiry-unless-it-is-told-otherwise
+  (with-store
+    (fn [store]
+      (let [http (api/serve store), later "2200-01-01T00:00:00Z"]
+        (is (= [{:expires_at later} {:expires_at later} {}]
+               (for [expiry [{:expires_at later} {} {:keep_ttl false}]]
+                 (do (api/call http "POST /_txn?keys=text" :body {:then [(assoc expiry :add "visits")]})
+                     (api/data http "GET /_ttl/visits?keys=text")))))))))
 
 (defn- endless
   "`x` for ever, as far as any caller that respects the limit `n` can tell."

@@ -49,7 +49,8 @@
           v wrong]
     (is (= k (second (refusal {k v}))) (pr-str {k v}))))
 
-(deftest a-flag-is-any-truth
+(deftest a-flag-is-any-truth-but-a-string-or-number
+  (is (= [:if-absent? :if-absent?] (map #(second (refusal {:if-absent? %})) ["false" 0])))
   (is (= {:if-absent? '(1)} (check {:if-absent? (seq [1]), :if-exists? (seq [])}))))
 
 (deftest options-must-be-a-map

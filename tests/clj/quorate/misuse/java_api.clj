@@ -17,10 +17,10 @@
 
 (def ^:private other-types
   "Values, views, codecs, and the configuration of what is not yet running. A state machine's commands are the user's."
-  '#{Action AsyncAction Catalog Change ChangeBatch ClientOptions Codec Compaction Consistency DeadLetter Edn Entry Expiry
-     HttpApi JobInfo JobPage Leader Leadership Member Offer Outcome Partition Prefix QueryCodec QueueControls QueueStats
-     Quorate QuorateException Registration ReplicatedState Request ScanPage Schedule ServerOptions SplitProgress
-     StateClient StateCodec Status Storage SuccessorOffer TestCluster Token View Watch Written})
+  '#{Action AsyncAction Catalog Change ChangeBatch ClientOptions Codec Compaction Consistency DeadLetter Edn Entry
+     Expiry HttpApi JobInfo JobPage Leader Leadership Member Offer Outcome Partition Prefix QueryCodec QueueControls
+     QueueStats Quorate QuorateException Registration ReplicatedState Request ScanPage Schedule ServerOptions
+     SplitProgress StateClient StateCodec Status Storage SuccessorOffer TestCluster Token View Watch Written})
 
 (defn- kv ^KvStore [scene] (:java scene))
 (defn- none [type] (make-array type 0))
