@@ -47,7 +47,7 @@
   (update-keys {:put   #(kv/put!! (:store %) (make) 1)
                 :get   #(kv/get!! (:store %) (make))
                 :scan  #(kv/scan!! (:store %) (make))
-                :watch #(kv/watch! (:store %) :watch (make) identity)
+                :watch #(kv/watch! (:store %) (make) nil identity)
                 :atom  #(d/atom (:store %) (make) 0)}
                #(vector label %)))
 
