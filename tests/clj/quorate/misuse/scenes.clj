@@ -95,7 +95,10 @@
     (-> []
         (into (comp (map (juxt (comp printable :key) :mod-revision)) (remove (comp volatile-key? first)))
               (:entries @typed))
-        (into (map (fn [entry] [{:raw (:key entry)} (:mod-revision entry)])) (:entries @raw)))))
+        (into (for [{k :key, revision :mod-revision} (:entries @raw)
+                    ;; It marks the last change of any token, and outlives each scene.
+                    :when (not= "_tokens" k)]
+                [{:raw k} revision])))))
 
 (defn- labels
   "A name for each key that is the same in every scene, unlike the revisions and times in those of jobs."
