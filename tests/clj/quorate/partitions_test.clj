@@ -216,7 +216,7 @@
         (is (true? (deref (raft/remove-server! store "d") 60000 nil)))
         (qt/kill! cluster "d")
         (is (= 1 (:value (kv/get!! store "a")))))
-      (testing "all keys, also those in no partition"
+      (testing "all keys, except those of queues and logs, which are in no partition"
         (is (= (kv/count-keys!! store []) (count (scanned store []))))
-        (is (< 2 (:count (kv/delete-range!! store nil))))
+        (is (= 2 (:count (kv/delete-range!! store nil))))
         (is (= #{"quorate.queues"} (set (map (comp namespace first) (scanned store nil)))))))))

@@ -44,6 +44,7 @@
     ([queues/put :replace?] [queues/offer :replace?]
      [queues/put :successor?] [queues/offer :successor?]) {k true, :id 1}
     [queues/schedule :skip-if-unfinished?]                {k true, :cron "@yearly"}
+    ([kv/delete-range :from] [kv/delete-range :to])       {k [:range 1]}
     [raft/rebuild :from]                                  {:from "a"}
     [test/check-reducer :from-version]                    {:from-version 0, :machine-version 1}
     [test/check-reducer :migrate]                         {:from-version 0, :machine-version 1, :migrate unchanged}
@@ -119,7 +120,8 @@
       (kv/txn kv/raw-txn)                                            [store {} opts]
       (kv/raw-delete kv/raw-get kv/raw-scan kv/raw-ttl kv/raw-split) [store octets opts]
       (kv/scan kv/entries kv/count-keys)                             [store nil opts]
-      (kv/delete kv/delete-range kv/get data/map data/set
+      kv/delete-range                                                [store [:range] opts]
+      (kv/delete kv/get data/map data/set
        kv/ttl kv/split kv/check-split kv/cursor locks/locked?
        locks/acquire locks/info queues/queue queues/log)             [store (fresh) opts]
       (kv/declared kv/cancel-split kv/compact locks/locks
