@@ -22,7 +22,7 @@ const noteOf = ({ note, note_edn }) => visible(shorten(note ?? note_edn ?? '', n
 
 /** @param {Contender} contender */
 const description = contender => [
-  h('b', {}, who(contender)), contender.since && [' since ', since(contender.since)],
+  h('b', {}, who(contender)), contender.since && detail('since ', since(contender.since)),
   h('div', { class: 'muted' }, noteOf(contender)),
 ];
 
