@@ -11,3 +11,7 @@ pub const BASELINE: u16 = 4;
 /// From this one on, an error of the JVM is no entry's result, a raise of the machine version describes the code that
 /// made it, and digests that depend on the application's code can confirm a divergence.
 pub const STRICT_MACHINES: u16 = 5;
+
+/// From this one on, a store has the present defaults of queues, counts their consecutive failures, keeps the retried
+/// ticks of an exclusive schedule apart, and takes a counter's digits for the counter.
+pub const SAFE_STORE_DEFAULTS: u16 = 5;

@@ -29,6 +29,8 @@ pub struct Committed {
     pub time_ms: u64,
     /// The leader's monotonic time for its batch, in milliseconds; only in a store, and not in old logs.
     pub stamp_ms: Option<u64>,
+    /// The cluster version at its place in the log, by whose rules it is applied.
+    pub cluster_version: u16,
     /// The leader's random number for its batch.
     pub seed: u64,
     /// The caller's bytes.

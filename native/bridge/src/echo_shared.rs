@@ -162,6 +162,7 @@ pub(crate) fn committed(asked: &Asked) -> Option<Committed> {
         term: 1,
         time_ms: since_1970.as_millis() as u64,
         stamp_ms: None,
+        cluster_version: 0,
         seed: asked.ticket,
         body: asked.body.clone(),
     })

@@ -249,7 +249,18 @@ fn fuzz_options_positions_and_schedules_in_a_store() {
             index += 1;
             let id = CommandId { node: 7, incarnation: 1, sequence: index };
             let stamp_ms = (index % 3 > 0).then_some(index * 700);
-            Committed { id, local: false, index, term: 1, time_ms: index * 1_000, stamp_ms, seed: 0, body: body.into() }
+            let cluster_version = 4 + u16::from(index % 5 > 0);
+            Committed {
+                id,
+                local: false,
+                index,
+                term: 1,
+                time_ms: index * 1_000,
+                stamp_ms,
+                cluster_version,
+                seed: 0,
+                body: body.into(),
+            }
         };
         let commands: Vec<_> = bodies.into_iter().map(commit).collect();
         let Applied::Now(outcomes) = machine.apply(&commands, &[]).unwrap() else { panic!("not applied") };

@@ -1,11 +1,11 @@
 //! Tells the commands that add data from those that must work on a full disk.
 //!
 //! It looks only at the command, because the leader decides before the log. So a put counts even if it replaces a
-//! larger value, and a transaction counts if either of its branches does.
+//! larger value, unless a guard names that value, and a transaction counts if either of its branches does.
 
 use bytes::Bytes;
 use quorate_store::kv::lock_keys::LOCKS;
-use quorate_store::kv::op::{LogOp, QueueOp, TwoPhase, Txn, Write};
+use quorate_store::kv::op::{Condition, Guard, LogOp, QueueOp, TwoPhase, Txn, Write};
 
 use crate::access::TOKENS_PREFIX;
 
@@ -19,15 +19,33 @@ const ESSENTIAL: [&[u8]; 5] = [
     b"\x01\x30\x21\x02quorate.queues\0options\0",
 ];
 
+/// The largest command in which an overwrite adds no data, enough to extend a lease. It still uses the log, which may
+/// be short of disk space too.
+const OVERWRITE_BYTES_MAX: usize = 4 << 10;
+
 /// Whether the command `body` of a key-value store is refused for lack of space. Ticks, renewals, the end of a prepared
 /// transaction and the steps of a split never are. A tick carries a limit instead: see
 /// [`LimitedTick`](quorate_store::kv::op::LimitedTick).
 pub fn adds_data(body: &Bytes) -> bool {
-    let grows = |txn: &Txn| txn.writes.iter().chain(&txn.else_writes).any(is_growth);
+    let grows = |txn: &Txn| {
+        let guards = if body.len() <= OVERWRITE_BYTES_MAX { &txn.guards[..] } else { &[] };
+        txn.writes.iter().any(|write| is_growth(write) && !fits_in_place(write, guards))
+            || txn.else_writes.iter().any(is_growth)
+    };
     match TwoPhase::decode(body) {
         Some(step) => step.part().is_some_and(grows),
         None => Txn::decode(body.clone()).is_ok_and(|txn| grows(&txn)),
     }
+}
+
+/// Whether `write` replaces a value that is at least as long, provided that the `guards` hold.
+fn fits_in_place(write: &Write, guards: &[Guard]) -> bool {
+    let (Write::Put { key, value } | Write::PutFor { key, value, .. } | Write::PutKeeping { key, value, .. }) = write
+    else {
+        return false;
+    };
+    let has_room = |guard: &Guard| matches!(&guard.condition, Condition::Value(old) if old.len() >= value.len());
+    guards.iter().any(|guard| guard.key == key && has_room(guard))
 }
 
 fn is_essential(key: &[u8]) -> bool {
@@ -94,6 +112,26 @@ mod tests {
             assert!(!counts(Txn::put(key.clone(), "v")), "{key:?}");
         }
         assert!(counts(Txn::put(queue.prefix(), "v")) && counts(Txn::put(log.prefix(), "v")));
+    }
+
+    #[test]
+    fn a_small_overwrite_does_not_count_if_a_guard_shows_that_it_fits() {
+        let swap = |old: &str, new: &str| Txn::put_if("k", Condition::Value(old.to_owned().into()), new.to_owned());
+        let with = |txn: Txn| Txn { writes: txn.writes, ..swap("old", "") };
+        for txn in [swap("old", "new"), swap("old", ""), with(Txn::put_for("k", "old", Lifetime::Ttl(9)))] {
+            assert!(!counts(txn.clone()), "{txn:?}");
+        }
+        let large = "x".repeat(OVERWRITE_BYTES_MAX);
+        for txn in [
+            swap("old", "longer"),
+            swap(&large, &large),
+            with(Txn::put("other", "new")),
+            with(Txn::add("k", 999)),
+            Txn::put_if("k", Condition::Exists, ""),
+            Txn { else_writes: Txn::put("k", "new").writes, ..swap("old", "new") },
+        ] {
+            assert!(counts(txn.clone()), "{txn:?}");
+        }
     }
 
     #[test]

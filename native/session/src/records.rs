@@ -249,6 +249,7 @@ mod tests {
                 term: 5,
                 time_ms: 6,
                 stamp_ms: None,
+                cluster_version: 0,
                 seed: 7,
                 body: Bytes::from_static(b"body"),
             },

@@ -63,7 +63,7 @@ impl Store {
 fn command(index: u64, txn: &Txn) -> Committed {
     let id = CommandId { node: 1, incarnation: 1, sequence: index };
     let body = txn.encode().unwrap().into();
-    Committed { id, local: true, index, term: 1, time_ms: 0, stamp_ms: None, seed: 0, body }
+    Committed { id, local: true, index, term: 1, time_ms: 0, stamp_ms: None, cluster_version: 0, seed: 0, body }
 }
 
 fn get(reader: &KvReader, key: &str) -> Result<Option<Bytes>, Code> {

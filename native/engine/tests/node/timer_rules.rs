@@ -42,7 +42,17 @@ impl Store {
         let term = self.term;
         let time_ms = self.now;
         let id = CommandId { node, incarnation: 1, sequence: index };
-        let command = Committed { id, local: false, index, term, time_ms, stamp_ms: Some(time_ms), seed: 0, body };
+        let command = Committed {
+            id,
+            local: false,
+            index,
+            term,
+            time_ms,
+            stamp_ms: Some(time_ms),
+            cluster_version: 4,
+            seed: 0,
+            body,
+        };
         let Applied::Now(outcomes) = self.machine.apply(&[command], &[]).unwrap() else { panic!("not applied") };
         assert!(outcomes[0].is_ok(), "{outcomes:?}");
     }

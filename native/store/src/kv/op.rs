@@ -71,6 +71,7 @@
 //!   event of its own, all with the command's revision.
 //! - An add counts an absent key as 0, and stores the number as `quorate.kv` does: the byte 1 and the number as EDN text. If the
 //!   value is no integer of 64 bits, or the sum is none, the command is refused whole with `NoNumber` and changes nothing.
+//! - From cluster version 5, an add and a guard on a value take the byte 2 and a number's digits for that number.
 //! - A delete range removes at most `limit` keys (0: as many as allowed), the first ones. All of one command remove at most
 //!   [`DELETE_RANGE_MAX`](quorate_base::limits::DELETE_RANGE_MAX).
 //! - A get sees the earlier writes of its command. If all of one command find more than

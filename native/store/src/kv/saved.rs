@@ -10,6 +10,7 @@ use std::io::{self, BufWriter, Read, Seek};
 use std::iter::Peekable;
 use std::path::Path;
 
+use quorate_base::cluster_version::CLUSTER_VERSION;
 use quorate_base::command::CommandId;
 use quorate_base::error::Failure;
 use quorate_base::limits::SCAN_BYTES_MAX;
@@ -86,7 +87,19 @@ impl SavedGroup {
             let id = CommandId { node: 0, incarnation: 0, sequence: 0 };
             let index = self.revision + 1;
             let index = index + commands.len() as u64;
-            commands.push(Committed { id, local: false, index, term: 0, time_ms: 0, stamp_ms: None, seed: 0, body });
+            // A later version refuses less, and what an earlier one has prepared has the same effect under it.
+            let cluster_version = CLUSTER_VERSION;
+            commands.push(Committed {
+                id,
+                local: false,
+                index,
+                term: 0,
+                time_ms: 0,
+                stamp_ms: None,
+                cluster_version,
+                seed: 0,
+                body,
+            });
         }
         if locked.is_empty() {
             return Ok(None);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_engine::cluster_version::SAFE_STORE_DEFAULTS;
 use quorate_engine::kv::op::{Event, Txn, TxnOutcome, Write};
 use quorate_engine::machine::{Committed, Outcome};
 
@@ -56,7 +57,9 @@ impl Model {
         let keys = &self.keys;
         let wall_ms = command.time_ms;
         let clock_ms = self.clock.ms;
-        let mut seen = Observation { stored, keys, wall_ms, clock_ms, start_ms, tick, cases: Vec::new() };
+        let has_safe_defaults = command.cluster_version >= SAFE_STORE_DEFAULTS;
+        let mut seen =
+            Observation { stored, keys, has_safe_defaults, wall_ms, clock_ms, start_ms, tick, cases: Vec::new() };
         let checked = self.expected.advance(&mut seen, command, outcome);
         seen.cases.into_iter().for_each(|case| *self.cases.entry(case).or_default() += 1);
         checked.map_err(|rejection| {

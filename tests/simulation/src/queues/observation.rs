@@ -29,6 +29,8 @@ pub struct Observation<'a> {
     pub stored: &'a Stored<'a>,
     /// The keys of all queues and logs after the command, as a watch has shown them.
     pub keys: &'a BTreeMap<Vec<u8>, Bytes>,
+    /// Whether the command has the defaults of cluster version 5.
+    pub has_safe_defaults: bool,
     /// The leader's wall clock.
     pub wall_ms: u64,
     /// The replicated clock.

@@ -11,7 +11,7 @@ const CASES: &str = "done, duplicate, replaced, cancelled, rescheduled, queue fu
     appended without options, trimmed after its readers, trimmed by count, trimmed by size, trimmed by age, \
     blocked, unblocked, unblocked with a delay, successor started, successor kept its turn, paused, \
     at the concurrency limit, postponed, skipped, skipped for too long, backoff capped, backoff with jitter, \
-    letter retried, letter retried with its key, tick skipped, schedule run, schedule not run";
+    letter retried, letter retried with its key, tick skipped, schedule run, schedule not run, crash counted";
 
 #[test]
 fn seeds_with_queues_hold_and_reach_every_case() {

@@ -275,6 +275,7 @@ impl Applier {
                             term: entry.log_id.leader_id.term,
                             time_ms: decoded.time_ms,
                             stamp_ms: decoded.stamp_ms,
+                            cluster_version: self.books.cluster_version(),
                             seed: decoded.seed,
                             body: command.body,
                         }),

@@ -90,6 +90,7 @@ pub fn commands_of(entry: Entry, books: &mut Books) -> Result<Vec<Committed>, Fa
         Payload::Normal(batch) => batch.decode()?,
     };
     books.raise(cluster_version)?;
+    let cluster_version = books.cluster_version();
     let term = entry.log_id.leader_id.term;
     let mut new = Vec::with_capacity(commands.len());
     for command in commands {
@@ -97,7 +98,7 @@ pub fn commands_of(entry: Entry, books: &mut Books) -> Result<Vec<Committed>, Fa
             let id = command.id;
             let index = books.applied.index;
             let body = command.body;
-            new.push(Committed { id, local: false, index, term, time_ms, stamp_ms, seed, body });
+            new.push(Committed { id, local: false, index, term, time_ms, stamp_ms, cluster_version, seed, body });
         }
     }
     Ok(new)

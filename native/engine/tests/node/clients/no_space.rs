@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use quorate_engine::coordination::lock_key;
-use quorate_engine::kv::op::{Lifetime, Txn};
+use quorate_engine::kv::op::{Condition, Lifetime, Txn};
 use quorate_engine::node::{Fate, Node, Reply};
 use quorate_engine::{Code, NodeConfig};
 
@@ -83,6 +83,26 @@ fn a_full_store_refuses_only_growth_and_resumes_after_deletes() {
             }
         });
     }
+}
+
+/// ShedLock could not extend its lock, which then expired under the running task.
+#[test]
+fn a_lease_is_extended_while_other_writes_are_refused() {
+    run(with_quota, async |fleet| {
+        let client = fleet.connect(&["b"]).await;
+        let lease = || Txn::put_for("lease", "owner", Lifetime::Ttl(20_000));
+        fleet.write(lease()).await;
+        fill(fleet.a()).await;
+        let extension = Txn { writes: lease().writes, ..Txn::put_if("lease", Condition::Value("owner".into()), "") };
+        for node in fleet.nodes.values() {
+            assert_eq!(put(node, "k").await, Err(Code::NoSpace));
+            assert!(outcome(node.write(command(&extension), LONG).await).succeeded());
+            assert_eq!(client.write(command(&lease()), LONG).await.unwrap_err().code, Code::NoSpace);
+            assert!(outcome(client.write(command(&extension), LONG).await).succeeded());
+            pass(10).await;
+        }
+        assert!(fleet.get("lease").await.is_some());
+    });
 }
 
 #[test]

@@ -72,7 +72,7 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
 
 fn run(overlay: &mut Overlay, command: &Committed, txn: &Txn) -> Result<TxnOutcome, Abort> {
     admission::admit(overlay, command, txn, Role::Apply)?;
-    let failed = first_failed(overlay, &txn.guards)?;
+    let failed = first_failed(overlay, command, &txn.guards)?;
     let writes = if failed.is_none() { &txn.writes } else { &txn.else_writes };
     let outcome = run_writes(overlay, command, writes, txn.guards.len())?.map_err(Abort::Refused)?;
     Ok(TxnOutcome { failed: outcome.failed.or(failed), ..outcome })
@@ -166,7 +166,8 @@ fn get(step: &mut Step, key: &[u8]) -> Result<Written, Abort> {
 
 fn add(step: &mut Step, key: &[u8], number: i64, keep: bool, life: Option<Lifetime>) -> Result<Written, Abort> {
     let refused = |why| Err(Abort::Refused(Failure::new(Code::NoNumber, format!("{why} Nothing was changed."))));
-    let Some(former) = step.value(key)?.map_or(Some(0), |value| number::parse(&value)) else {
+    let Some(former) = step.value(key)?.map_or(Some(0), |value| number::parse(&value, step.command.cluster_version))
+    else {
         return refused("The key's value is not a 64-bit integer, so nothing can be added to it.");
     };
     let Some(sum) = former.checked_add(number) else {
@@ -176,12 +177,16 @@ fn add(step: &mut Step, key: &[u8], number: i64, keep: bool, life: Option<Lifeti
     Ok(Written::Number(sum))
 }
 
-pub fn first_failed(overlay: &mut Overlay, guards: &[Guard]) -> Result<Option<FailedGuard>, Failure> {
+pub fn first_failed(
+    overlay: &mut Overlay,
+    command: &Committed,
+    guards: &[Guard],
+) -> Result<Option<FailedGuard>, Failure> {
     for (index, guard) in guards.iter().enumerate() {
         let total = matches!(guard.condition, Condition::Unchanged(_) | Condition::AtMost(..));
         let stored = if total { overlay.total(&guard.key)? } else { overlay.get(&guard.key)? };
         let record = stored.as_deref().map(Record::parse).transpose()?;
-        if !holds(&guard.condition, record)? {
+        if !holds(&guard.condition, record, command.cluster_version)? {
             let found = stored.as_ref().map(|stored| match guard.condition {
                 Condition::AtMost(..) => totals::entry(stored),
                 Condition::Unchanged(_) => entry(stored).map(|found| Entry { value: Bytes::new(), ..found }),
@@ -193,11 +198,12 @@ pub fn first_failed(overlay: &mut Overlay, guards: &[Guard]) -> Result<Option<Fa
     Ok(None)
 }
 
-fn holds(condition: &Condition, record: Option<Record>) -> Result<bool, Failure> {
+fn holds(condition: &Condition, record: Option<Record>, cluster_version: u16) -> Result<bool, Failure> {
     Ok(match condition {
         Condition::Exists => record.is_some(),
         Condition::Absent => record.is_none(),
-        Condition::Value(value) => record.is_some_and(|record| record.value == value),
+        Condition::Value(value) => record
+            .is_some_and(|record| record.value == value || number::are_alike(record.value, value, cluster_version)),
         Condition::ModRevision(revision) => record.is_some_and(|record| record.modified == *revision),
         Condition::CreateRevision(revision) => record.is_some_and(|record| record.create == *revision),
         Condition::Unchanged(revision) => record.is_some_and(|record| record.modified <= *revision),

@@ -1,6 +1,7 @@
 //! The context in which a command's writes run, and the ways in which they can fail.
 
 use bytes::Bytes;
+use quorate_base::cluster_version::SAFE_STORE_DEFAULTS;
 use quorate_base::error::Failure;
 use quorate_base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX, QUEUE_WORK_BYTES_MAX};
 use quorate_base::machine::Committed;
@@ -89,6 +90,11 @@ impl<'s, 'a> Step<'s, 'a> {
     /// Whether the command is in a batch of cluster version 3 or later. A new leader's first batches may not be.
     pub fn is_stamped(&self) -> bool {
         self.command.stamp_ms.is_some()
+    }
+
+    /// Whether the rules of [`SAFE_STORE_DEFAULTS`] apply to the command.
+    pub fn has_safe_defaults(&self) -> bool {
+        self.command.cluster_version >= SAFE_STORE_DEFAULTS
     }
 
     /// The value of `key`, without copying it.

@@ -51,7 +51,7 @@ fn prepare(overlay: &mut Overlay, command: &Committed, prepare: Prepare) -> Resu
     }
     admission::admit(overlay, command, part, Role::Prepare { owner: id.owner, decider: *decider })?;
     let vote = Vote {
-        failed: first_failed(overlay, &part.guards)?,
+        failed: first_failed(overlay, command, &part.guards)?,
         then: dry_run(overlay, command, &part.writes)?,
         otherwise: dry_run(overlay, command, &part.else_writes)?,
     };
@@ -80,7 +80,7 @@ fn decide(overlay: &mut Overlay, command: &Committed, decide: Decide) -> Result<
         return Ok(Decision::Stale { epoch: overlay.load(&[ABORT_EPOCH])? });
     }
     admission::admit(overlay, command, &part, Role::Decide { owner: id.owner })?;
-    let failed = first_failed(overlay, &part.guards)?;
+    let failed = first_failed(overlay, command, &part.guards)?;
     let (verdict, allowed, writes) = match failed.is_none() && !decide.failed_elsewhere {
         true => (Verdict::Then, decide.allow_then, &part.writes),
         false => (Verdict::Else, decide.allow_else, &part.else_writes),

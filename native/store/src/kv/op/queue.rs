@@ -172,7 +172,7 @@ pub enum QueueOp {
     /// schedule, or -1 if an unfinished job of it prevents that.
     RunSchedule(Bytes),
     /// Moves a dead letter's job back to this queue. The result is 1, or 0 if the letter is missing, held or from
-    /// another queue, or its job's id is in use.
+    /// another queue, or its job's id is in use, or it is a tick of an exclusive schedule that has an unfinished job.
     RetryDead {
         /// The queue's options, if this creates it.
         options: Bytes,

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! 'e' prefix := create u64 (of the declaration or restore) · mod u64 (of the last change) · count u64 · bytes u64 ·
-//!               appended (count u64 · bytes u64 · weight u64) · [completed u64 · failed u64 · extended u64]
+//!               appended (count u64 · bytes u64 · weight u64) · [completed u64 · failed u64 · extended u64 ·
+//!               [failed in a row u64]]
 //! ```
 //!
 //! A total is stored like an entry, in its own keyspace, so snapshots, digests and the journal cover it. It is the
@@ -40,6 +41,8 @@ pub struct Jobs {
     pub completed: u64,
     /// The attempts that ended in a retry or a dead letter.
     pub failed: u64,
+    /// Those since the last acknowledged job, from cluster version 5 on.
+    pub failed_in_a_row: u64,
     /// The rules of cluster version 3 apply to the queue.
     pub extended: bool,
 }
@@ -65,12 +68,13 @@ impl Sums {
 
 const TOTAL_BYTES: usize = 5 * 8;
 const JOBS_BYTES: usize = 3 * 8;
+const BYTES_MAX: usize = TOTAL_BYTES + JOBS_BYTES + 8;
 
 impl Total {
     /// Fails with `Corrupt` when `record` is no total.
     pub fn of(record: &Record) -> Result<Total, Failure> {
         let mut value = record.value;
-        if value.len() != TOTAL_BYTES && value.len() != TOTAL_BYTES + JOBS_BYTES {
+        if ![TOTAL_BYTES, TOTAL_BYTES + JOBS_BYTES, BYTES_MAX].contains(&value.len()) {
             let message = format!("A stored total has {} bytes instead of {TOTAL_BYTES}.", value.len());
             return Err(Failure::new(Code::Corrupt, message));
         }
@@ -82,18 +86,21 @@ impl Total {
             count,
             bytes,
             appended,
-            jobs: Jobs { completed: number(), failed: number(), extended: number() != 0 },
+            jobs: Jobs { completed: number(), failed: number(), extended: number() != 0, failed_in_a_row: number() },
         })
     }
 
     /// The value that [`Total::of`] reads.
     pub fn value(&self) -> Vec<u8> {
-        let mut value = Vec::with_capacity(TOTAL_BYTES + JOBS_BYTES);
+        let mut value = Vec::with_capacity(BYTES_MAX);
         let Sums { count, bytes, weight } = self.appended;
         [self.count, self.bytes, count, bytes, weight].iter().for_each(|n| value.put_u64_le(*n));
         if self.jobs != Jobs::default() {
-            let Jobs { completed, failed, extended } = self.jobs;
+            let Jobs { completed, failed, extended, failed_in_a_row } = self.jobs;
             [completed, failed, extended.into()].iter().for_each(|n| value.put_u64_le(*n));
+            if failed_in_a_row > 0 {
+                value.put_u64_le(failed_in_a_row);
+            }
         }
         value
     }
@@ -111,10 +118,12 @@ impl Total {
 
     /// As clients see it: a value of `quorate.kv`, an EDN map.
     pub fn text(&self) -> Bytes {
-        let Total { count, bytes, appended, jobs: Jobs { completed, failed, .. } } = self;
+        let Total { count, bytes, appended, jobs: Jobs { completed, failed, failed_in_a_row, .. } } = self;
         let Sums { count: all, bytes: all_bytes, weight } = appended;
         let appended = format!("{{:count {all}, :bytes {all_bytes}, :weight {weight}}}");
-        let jobs = (completed | failed != 0).then(|| format!(", :completed {completed}, :failed {failed}"));
+        let in_a_row = (*failed_in_a_row > 0).then(|| format!(", :failed-in-a-row {failed_in_a_row}"));
+        let in_a_row = in_a_row.unwrap_or_default();
+        let jobs = (completed | failed != 0).then(|| format!(", :completed {completed}, :failed {failed}{in_a_row}"));
         format!("\u{1}{{:count {count}, :bytes {bytes}, :appended {appended}{}}}", jobs.unwrap_or_default()).into()
     }
 

@@ -3,6 +3,7 @@
 mod behind;
 mod compaction;
 mod corruption;
+mod counters;
 mod failed_reads;
 mod fjall_damage;
 mod formats;

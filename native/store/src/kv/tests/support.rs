@@ -304,7 +304,17 @@ pub fn random_txn(rng: &mut Rng, model: &Model, keys: usize) -> Txn {
 
 pub fn committed(index: u64, body: impl Into<Bytes>) -> Committed {
     let id = CommandId { node: 1, incarnation: 1, sequence: index };
-    Committed { id, local: true, index, term: 1, time_ms: 0, stamp_ms: None, seed: 0, body: body.into() }
+    Committed {
+        id,
+        local: true,
+        index,
+        term: 1,
+        time_ms: 0,
+        stamp_ms: None,
+        cluster_version: 0,
+        seed: 0,
+        body: body.into(),
+    }
 }
 
 thread_local! {

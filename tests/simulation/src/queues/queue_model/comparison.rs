@@ -28,8 +28,9 @@ impl QueueModel {
     /// Nothing is left of a job that has ended.
     fn compare_indexes(&self, seen: &Observation) -> Result<(), Rejection> {
         let keys = |job: &Job| {
-            let has_details =
-                job.successor.is_some() || [&job.key, &job.error, &job.holder].iter().any(|it| !it.is_empty());
+            let has_details = job.successor.is_some()
+                || !job.crashes.is_empty()
+                || [&job.key, &job.error, &job.holder].iter().any(|it| !it.is_empty());
             [!job.id.is_empty(), !job.key.is_empty(), has_details].map(usize::from).iter().sum::<usize>()
         };
         let indexes: Vec<_> = seen.below(Queue(self.name).ids()).collect();

@@ -8,12 +8,17 @@ use super::QueueModel;
 use super::job::{Job, Status, attempts_in, due_in};
 use crate::queues::observation::{Observation, Rejection, ensure};
 
-const DEFAULT_ATTEMPTS: u64 = 5;
+const FORMER_ATTEMPTS: u64 = 5;
+const DEFAULT_ATTEMPTS: u64 = 25;
+const DEFAULT_CRASHES: usize = 5;
+const DEFAULT_JITTER_PERCENT: u64 = 20;
+const DEFAULT_RETRY_MAX_MS: u64 = 3_600_000;
 const DEFAULT_RETRY_MS: u64 = 1_000;
 
 impl QueueModel {
-    fn attempts(&self) -> u64 {
-        self.option(":attempts").unwrap_or(DEFAULT_ATTEMPTS)
+    /// The limit that holds for all jobs, however their attempts end.
+    fn attempts(&self, seen: &Observation) -> Option<u64> {
+        self.option(":attempts").or((!seen.has_safe_defaults).then_some(FORMER_ATTEMPTS))
     }
 
     fn is_paused(&self) -> bool {
@@ -37,7 +42,7 @@ impl QueueModel {
             return Err(Rejection::Broken(format!("a claim has the result {result:?}")));
         };
         let queue = Queue(self.name);
-        let attempts = self.attempts();
+        let attempts = self.attempts(seen);
         let capacity = self.capacity();
         let (rule, case) = match self.is_paused() {
             true => ("a paused queue delivers nothing", "paused"),
@@ -47,7 +52,7 @@ impl QueueModel {
         seen.cases.extend((capacity < max).then_some(case));
 
         // First, because the same claim can deliver the jobs that have waited for these.
-        for place in self.places(|_, job| job.status == Status::Ready && job.attempts >= attempts) {
+        for place in self.places(|_, job| job.status == Status::Ready && is_exhausted(job, attempts)) {
             let is_gone =
                 [State::Ready, State::Held].iter().all(|state| !seen.keys.contains_key(&queue.job(*state, &place)));
             if is_gone && let Some(job) = self.jobs.remove(&place) {
@@ -59,11 +64,19 @@ impl QueueModel {
         for (key, value) in claimed {
             last = key.slice(queue.jobs(State::Held).len()..);
             match self.jobs.get_mut(&last) {
-                Some(job) if job.status == Status::Ready && job.attempts < attempts && value.ends_with(&job.value) => {
+                Some(job)
+                    if job.status == Status::Ready && !is_exhausted(job, attempts) && value.ends_with(&job.value) =>
+                {
+                    job.is_suspect = std::mem::take(&mut job.has_crashed);
+                    if job.is_suspect && attempts.is_none() {
+                        seen.cases.push("crash counted");
+                        job.crashes.insert(job.attempts);
+                        self.is_extended = true;
+                    }
                     (job.status, job.attempts) = (Status::Held(seen.stored.by), job.attempts + 1);
                     job.rule = "a job has one holder";
                 }
-                job => return Err(Rejection::Broken(format!("{job:?} was delivered, of {attempts} attempts"))),
+                job => return Err(Rejection::Broken(format!("{job:?} was delivered, of {attempts:?} attempts"))),
             }
         }
         let drained = claimed.len() < max.min(capacity) && !again;
@@ -83,6 +96,10 @@ impl QueueModel {
         let mut job = match self.jobs.remove(place) {
             Some(job) if job.status == Status::Held(seen.stored.by) || matches!(job.status, Status::Leased(_)) => job,
             job => return Err(Rejection::Broken(format!("{job:?} was settled by a process that did not hold it"))),
+        };
+        let was_suspect = std::mem::take(&mut job.is_suspect);
+        let refund = |job: &mut Job, status, rule| {
+            (job.status, job.attempts, job.has_crashed, job.rule) = (status, job.attempts - 1, was_suspect, rule);
         };
         match settlement {
             Settlement::Done => {
@@ -125,7 +142,7 @@ impl QueueModel {
         delay_ms: Option<u64>,
         reason: &Bytes,
     ) -> Result<u64, Rejection> {
-        if job.attempts >= self.attempts() {
+        if is_exhausted(&job, self.attempts(seen)) {
             return Ok(self.give_up(seen, job));
         }
         let delay_ms = delay_ms.map_or_else(|| self.backoff_ms(seen, place, job.attempts), Ok)?;
@@ -139,9 +156,10 @@ impl QueueModel {
 
     /// The backoff that the store has chosen for the job at `place` after `attempt`.
     fn backoff_ms(&self, seen: &mut Observation, place: &[u8], attempt: u64) -> Result<u64, Rejection> {
-        let uncapped = self.option(":retry-ms").unwrap_or(DEFAULT_RETRY_MS) << (attempt - 1);
-        let most = self.option(":retry-max-ms").map_or(uncapped, |cap| cap.min(uncapped));
-        let least = most - most * self.option(":retry-jitter-percent").unwrap_or(0) / 100;
+        let uncapped = self.option(":retry-ms").unwrap_or(DEFAULT_RETRY_MS) << (attempt - 1).min(32);
+        let most = self.option(":retry-max-ms").unwrap_or(DEFAULT_RETRY_MAX_MS).min(uncapped);
+        let default_jitter = if seen.has_safe_defaults { DEFAULT_JITTER_PERCENT } else { 0 };
+        let least = most - most * self.option(":retry-jitter-percent").unwrap_or(default_jitter) / 100;
         let chosen = self.requeued(seen, place).map_or(most, |value| due_in(value).saturating_sub(seen.wall_ms));
         seen.cases.extend((most < uncapped).then_some("backoff capped"));
         seen.cases.extend((chosen < most).then_some("backoff with jitter"));
@@ -166,6 +184,9 @@ impl QueueModel {
     }
 }
 
-fn refund(job: &mut Job, status: Status, rule: &'static str) {
-    (job.status, job.attempts, job.rule) = (status, job.attempts - 1, rule);
+/// Whether `job` may not be tried again, in a queue whose [`QueueModel::attempts`] are these.
+fn is_exhausted(job: &Job, attempts: Option<u64>) -> bool {
+    let crashes = job.crashes.len() + usize::from(job.has_crashed && !job.crashes.contains(&job.attempts));
+    let by_default = crashes >= DEFAULT_CRASHES || (job.key.is_empty() && job.attempts >= DEFAULT_ATTEMPTS);
+    attempts.map_or(by_default, |attempts| job.attempts >= attempts)
 }

@@ -1,5 +1,7 @@
 //! What the model knows about one job.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf, Bytes};
 use quorate_engine::kv::SessionId;
 use quorate_engine::kv::layout::State;
@@ -61,6 +63,12 @@ pub struct Job {
     pub value: Bytes,
     pub status: Status,
     pub attempts: u64,
+    /// Its last attempt has ended with its holder's session.
+    pub has_crashed: bool,
+    /// It is held, and the attempt before did.
+    pub is_suspect: bool,
+    /// The attempts that ended so, as far as a claim has recorded them.
+    pub crashes: BTreeSet<u64>,
     /// Until when it may be skipped, by the wall clock.
     pub skip_until: Option<u64>,
     /// Its last error and its last named holder, or empty.
@@ -79,6 +87,9 @@ impl Job {
             value: new.value.clone(),
             status: Status::Ready,
             attempts: 0,
+            has_crashed: false,
+            is_suspect: false,
+            crashes: BTreeSet::new(),
             skip_until: None,
             error: Bytes::new(),
             holder: Bytes::new(),

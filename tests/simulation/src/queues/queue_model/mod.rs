@@ -116,6 +116,10 @@ impl QueueModel {
                     return Ok(0);
                 };
                 let Job { id, key, value, .. } = job.clone();
+                if seen.has_safe_defaults && self.keeps_dead(seen, &id)? {
+                    seen.cases.push("dead tick not retried");
+                    return Ok(0);
+                }
                 seen.cases.push(if key.is_empty() { "letter retried" } else { "letter retried with its key" });
                 self.letters.remove(place);
                 let job = Enqueue { options: options.clone(), id, key, value, ..Enqueue::default() };
@@ -279,6 +283,7 @@ impl QueueModel {
                 Status::DueAt(time) if tick.counts && time <= seen.wall_ms => "due by the wall clock",
                 _ => continue,
             });
+            job.has_crashed |= matches!(job.status, Status::Held(_));
             (job.status, job.rule) = (Status::Ready, "a job is ready when it is due");
         }
         self.fire_if_due(seen)

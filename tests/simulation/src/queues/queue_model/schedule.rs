@@ -65,6 +65,12 @@ impl QueueModel {
         ensure(added.is_none(), what).map(|()| true)
     }
 
+    /// Whether the dead letter of the job `id` is a tick that would overlap another.
+    pub(super) fn keeps_dead(&self, seen: &Observation, id: &[u8]) -> Result<bool, Rejection> {
+        let schedule = self.schedule.as_ref().filter(|_| contains(id, SCHEDULE));
+        schedule.map_or(Ok(false), |schedule| self.is_excluded(seen, schedule))
+    }
+
     pub(super) fn run_schedule(&mut self, seen: &mut Observation, position: u64) -> Result<u64, Rejection> {
         let Some(schedule) = self.schedule.clone() else { return Ok(0) };
         if self.is_excluded(seen, &schedule)? {

@@ -21,6 +21,7 @@ pub struct Store {
     pub time_ms: u64,
     /// The stamp of the next batch, from cluster version 3 on. Ticks advance it.
     pub stamp_ms: Option<u64>,
+    pub cluster_version: u16,
     term: u64,
 }
 
@@ -28,14 +29,20 @@ impl Store {
     pub fn open(dir: &Path) -> Store {
         let (machine, reader) = open(dir);
         let revision = reader.revision();
-        Store { machine, reader, revision, time_ms: 0, stamp_ms: None, term: 1 }
+        Store { machine, reader, revision, time_ms: 0, stamp_ms: None, cluster_version: 0, term: 1 }
+    }
+
+    pub fn reopened(self, dir: &Path) -> Store {
+        let Store { time_ms, stamp_ms, cluster_version, .. } = self;
+        drop(self);
+        Store { time_ms, stamp_ms, cluster_version, ..Store::open(dir) }
     }
 
     pub fn run(&mut self, node: u64, incarnation: u64, body: impl Into<bytes::Bytes>) -> Outcome {
         self.revision += 1;
         let id = CommandId { node, incarnation, sequence: self.revision };
-        let Store { term, time_ms, stamp_ms, .. } = *self;
-        let command = Committed { id, term, time_ms, stamp_ms, ..committed(self.revision, body) };
+        let Store { term, time_ms, stamp_ms, cluster_version, .. } = *self;
+        let command = Committed { id, term, time_ms, stamp_ms, cluster_version, ..committed(self.revision, body) };
         apply_noting(&mut self.machine, &[command], &[]).remove(0)
     }
 

@@ -37,10 +37,21 @@ pub fn extend(step: &mut Step, queue: Queue) -> Result<bool, Failure> {
         || step.overlay.update_total(&queue.prefix(), |total| total.jobs.extended = true)?.is_some())
 }
 
+/// Counts an acknowledged job.
+pub fn count_completion(step: &mut Step, queue: Queue) -> Result<(), Failure> {
+    count(step, queue, |jobs| (jobs.completed, jobs.failed_in_a_row) = (jobs.completed + 1, 0))
+}
+
+/// Counts an attempt that has ended in a retry or a dead letter.
+pub fn count_failure(step: &mut Step, queue: Queue) -> Result<(), Failure> {
+    let in_a_row = u64::from(step.has_safe_defaults());
+    count(step, queue, |jobs| (jobs.failed, jobs.failed_in_a_row) = (jobs.failed + 1, jobs.failed_in_a_row + in_a_row))
+}
+
 /// Updates the statistics of `queue`, from cluster version 3 on.
-pub fn count(step: &mut Step, queue: Queue, counter: fn(&mut Jobs) -> &mut u64) -> Result<(), Failure> {
+fn count(step: &mut Step, queue: Queue, change: impl FnOnce(&mut Jobs)) -> Result<(), Failure> {
     if step.is_stamped() {
-        step.overlay.update_total(&queue.prefix(), |total| *counter(&mut total.jobs) += 1)?;
+        step.overlay.update_total(&queue.prefix(), |total| change(&mut total.jobs))?;
     }
     Ok(())
 }

@@ -7,9 +7,10 @@ use quorate_base::limits::ENTRY_BYTES_MAX;
 use quorate_base::planted::{self, Defect};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::attempts::{self, Attempts};
 use super::details::Details;
 use super::entries::Header;
-use super::isolation::{Allowed, Neighbours};
+use super::isolation::{Allowed, HeldSuspects, Neighbours};
 use super::jobs::End;
 use super::layout::{Queue, State};
 use super::options::QueueOptions;
@@ -39,11 +40,11 @@ enum Admission {
 /// A claim in progress.
 struct Claim<'a> {
     queue: Queue<'a>,
-    attempts: u64,
+    attempts: Attempts,
     /// The session runs a job of another queue in isolation.
     isolating: bool,
-    /// Caches [`isolation::highest_suspect`].
-    highest_suspect: Option<u32>,
+    /// Caches [`isolation::held_suspects`].
+    held_suspects: Option<HeldSuspects>,
     /// Caches [`isolation::neighbours`].
     neighbours: Option<Neighbours>,
     jobs: Vec<(Bytes, Bytes)>,
@@ -73,7 +74,7 @@ pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort
         queue,
         attempts,
         isolating,
-        highest_suspect: None,
+        held_suspects: None,
         neighbours: None,
         jobs: Vec::new(),
         skipped: 0,
@@ -104,15 +105,15 @@ impl Claim<'_> {
         }
     }
 
-    /// Whether a suspect may make this attempt beside what the session holds.
-    fn admit_suspect(&mut self, step: &mut Step, attempt: u32) -> Result<Admission, Abort> {
-        let held = self.highest_suspect.map_or_else(|| isolation::highest_suspect(step, self.queue), Ok)?;
-        self.highest_suspect = Some(held);
-        if self.isolating || (held > 0 && u64::from(held.max(attempt)) >= self.attempts) {
+    /// Whether a suspect may run beside what the session holds.
+    fn admit_suspect(&mut self, step: &mut Step, isolate: bool) -> Result<Admission, Abort> {
+        let held = self.held_suspects.map_or_else(|| isolation::held_suspects(step, self.queue, self.attempts), Ok)?;
+        self.held_suspects = Some(held);
+        if self.isolating || held == HeldSuspects::Isolated || (isolate && held == HeldSuspects::Sharing) {
             return Ok(Admission::Skip);
         }
-        if u64::from(attempt) < self.attempts {
-            self.highest_suspect = Some(held.max(attempt));
+        if !isolate {
+            self.held_suspects = Some(HeldSuspects::Sharing);
             self.neighbours = Some(Neighbours::Suspects);
             return Ok(Admission::Deliver);
         }
@@ -134,13 +135,14 @@ impl Claim<'_> {
         let (header, payload) = Header::split(&value);
         let attempt = header.taken + 1;
         let suspect = header.unsettled;
-        if u64::from(attempt) > self.attempts && !planted::is(Defect::ExhaustedJobClaimed) {
+        let allowance = self.attempts.after(step, self.queue, place, header.taken, suspect)?;
+        if !allowance.covers(attempt) && !planted::is(Defect::ExhaustedJobClaimed) {
             dead_letters::add(step, self.queue, State::Ready, place, if suspect { CRASHED } else { EXHAUSTED })?;
             self.is_stale = catalog::is_extended(step, self.queue)?;
             return Ok(true);
         }
-        let isolate = suspect && u64::from(attempt) == self.attempts;
-        match if suspect { self.admit_suspect(step, attempt)? } else { Admission::Deliver } {
+        let isolate = allowance.needs_isolation(attempt, suspect);
+        match if suspect || isolate { self.admit_suspect(step, isolate)? } else { Admission::Deliver } {
             Admission::Deliver => {}
             Admission::Skip => {
                 self.skipped += 1;
@@ -151,6 +153,9 @@ impl Claim<'_> {
         // The first job is exempt from the size budget.
         if value.len() > step.budget.found_bytes && step.budget.found_bytes < ENTRY_BYTES_MAX {
             return Ok(false);
+        }
+        if suspect {
+            allowance.record_crash(step, self.queue, place, header.taken)?;
         }
         let held = self.queue.job(State::Held, place);
         step.budget.found_bytes = step.budget.found_bytes.saturating_sub(held.len() + value.len());
@@ -174,7 +179,7 @@ pub fn settle(step: &mut Step, queue: Queue, place: &[u8], settlement: &Settleme
     let Some(value) = step.value(&held)? else { return Ok(Settled::NotHeld) };
     step.budget.spend(value.len());
     let (header, payload) = Header::split(&value);
-    if header.suspect {
+    if attempts::may_be_isolated(step, header) {
         isolation::end(step, &held)?;
     }
     let settled = Header { unsettled: false, suspect: false, ..header };
@@ -182,7 +187,7 @@ pub fn settle(step: &mut Step, queue: Queue, place: &[u8], settlement: &Settleme
     let now = step.command.time_ms;
     let (header, due) = match settlement {
         Settlement::Done => {
-            catalog::count(step, queue, |jobs| &mut jobs.completed)?;
+            catalog::count_completion(step, queue)?;
             jobs::remove(step, queue, State::Held, place, End::Finished)?;
             return Ok(Settled::Done);
         }
@@ -204,10 +209,10 @@ pub fn settle(step: &mut Step, queue: Queue, place: &[u8], settlement: &Settleme
         }
         Settlement::Skip { reason, .. } | Settlement::Retry { reason, .. } => {
             let options = QueueOptions::read(step, queue)?;
-            if u64::from(header.taken) >= options.attempts {
+            if !options.attempts.of_held(step, queue, place, header)?.covers(header.taken + 1) {
                 return dead_letter(step, queue, place, reason);
             }
-            catalog::count(step, queue, |jobs| &mut jobs.failed)?;
+            catalog::count_failure(step, queue)?;
             if step.is_stamped() {
                 Details::update(step, queue, place, |details| details.note_failure(reason, now))?;
             }

@@ -14,7 +14,7 @@ use super::entries::Header;
 use super::jobs::End;
 use super::layout::{self, ESCAPE, Place, Queue, State};
 use super::options::QueueOptions;
-use super::{catalog, jobs};
+use super::{catalog, jobs, schedules};
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::op::{Due, Enqueue};
 
@@ -44,7 +44,7 @@ pub fn add(step: &mut Step, queue: Queue, state: State, place: &[u8], reason: &[
     if let Err(Abort::Failed(failure)) = catalog::create(step, &dead.prefix(), &dead.options(), b"") {
         return Err(failure.into());
     }
-    catalog::count(step, queue, |jobs| &mut jobs.failed)?;
+    catalog::count_failure(step, queue)?;
     jobs::remove(step, queue, state, place, End::Finished)?;
     if planted::is(Defect::DeadLetterDropped) {
         return Ok(());
@@ -65,6 +65,9 @@ pub fn retry(step: &mut Step, queue: Queue, options: &Bytes, dead: Queue, place:
         step.budget.spend(value.len());
         let Some((id, value)) = open(Header::split(&value).1, queue) else { return Ok(false) };
         if !id.is_empty() && step.value(&queue.id(&id))?.is_some() {
+            return Ok(false);
+        }
+        if step.has_safe_defaults() && schedules::excludes(step, queue, &id)? {
             return Ok(false);
         }
         let key = Details::read(step, dead, place)?.former_key;

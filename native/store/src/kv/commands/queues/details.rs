@@ -5,6 +5,7 @@
 //! ```text
 //! details := 2 u8 · key bytes · error bytes · failed_ms u64 · skip_until u64 · holder bytes · former key bytes
 //!            · (0 u8 | 1 u8 · revision u64 · position u64 · key bytes)                    the successor
+//!            · [crashes u32 · the attempt of the last one u32]                            from cluster version 5
 //! ```
 
 use bytes::{BufMut, Bytes};
@@ -34,6 +35,14 @@ pub struct Details {
     /// For a dead letter, the ordering key of its job.
     pub former_key: Bytes,
     pub successor: Option<Arrival>,
+    pub crashes: Crashes,
+}
+
+/// The attempts of a job that ended with their consumer's session. Only a queue without `:attempts` counts them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Crashes {
+    pub count: u32,
+    pub last_attempt: u32,
 }
 
 /// When a successor arrived, and with which ordering key.
@@ -50,7 +59,8 @@ impl Details {
         let is_extended = catalog::is_extended(step, queue)?;
         let Some(place) = Place::parse(place).filter(|_| is_extended) else { return Ok(Details::default()) };
         let stored = step.value(&queue.details(&place.identity()))?;
-        let details = stored.and_then(|value| Details::decode(value.strip_prefix(&[BYTE_ARRAY])?).ok());
+        let has_crashes = step.has_safe_defaults();
+        let details = stored.and_then(|value| Details::decode(value.strip_prefix(&[BYTE_ARRAY])?, has_crashes).ok());
         // Ordering keys become part of the store's keys, whose length is limited.
         let fits = |key: &Bytes| layout::check_job_length(queue.0, place.unmoved().id, key).is_ok();
         let is_valid = |details: &Details| fits(&details.key) && details.successor.iter().all(|next| fits(&next.key));
@@ -102,10 +112,14 @@ impl Details {
             [*revision, *position].iter().for_each(|number| out.put_u64_le(*number));
             put_bytes(&mut out, key);
         }
+        if self.crashes != Crashes::default() {
+            [self.crashes.count, self.crashes.last_attempt].iter().for_each(|number| out.put_u32_le(*number));
+        }
         out
     }
 
-    fn decode(fields: &[u8]) -> Result<Details, Failure> {
+    /// Below cluster version 5, whatever follows the successor is ignored.
+    fn decode(fields: &[u8], has_crashes: bool) -> Result<Details, Failure> {
         let mut reader = Reader::new(Bytes::copy_from_slice(fields));
         let key = reader.bytes()?;
         let error = reader.bytes()?;
@@ -117,7 +131,11 @@ impl Details {
             0 => None,
             _ => Some(Arrival { revision: reader.u64()?, position: reader.u64()?, key: reader.bytes()? }),
         };
-        Ok(Details { key, error, failed_ms, skip_until, holder, former_key, successor })
+        let crashes = match has_crashes && reader.remaining() > 0 {
+            true => Crashes { count: reader.u32()?, last_attempt: reader.u32()? },
+            false => Crashes::default(),
+        };
+        Ok(Details { key, error, failed_ms, skip_until, holder, former_key, successor, crashes })
     }
 }
 

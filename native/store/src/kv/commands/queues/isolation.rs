@@ -1,6 +1,7 @@
 //! Keeps a poison job, one that crashes its process, from using up the attempts of the jobs that run beside it.
 //!
-//! A job whose consumer crashed is a *suspect*. Its last attempt is isolated:
+//! A job whose consumer crashed is a *suspect*. Its last attempt is isolated, as is any attempt of a job that has
+//! one crash left ([`attempts`]):
 //!
 //! - It never shares a session with another suspect of its queue.
 //! - It waits for the session's other jobs, in all queues, until they are settled or have run for [`QUIET_MS`]
@@ -13,6 +14,7 @@
 use quorate_base::error::Failure;
 use quorate_base::limits::DELETE_RANGE_MAX;
 
+use super::attempts::{self, Attempts};
 use super::entries::{BYTE_ARRAY, Header};
 use super::layout::{self, Queue, State};
 use crate::kv::commands::expiry;
@@ -39,6 +41,16 @@ pub enum Neighbours {
     None,
     Ordinary,
     Suspects,
+}
+
+/// The suspects of one queue that a session holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum HeldSuspects {
+    None,
+    /// All of them would survive a crash.
+    Sharing,
+    /// One of them would not.
+    Isolated,
 }
 
 /// The key of the job that the sender's session runs in isolation or, if that job is ready, is reserved for.
@@ -79,16 +91,23 @@ pub fn neighbours(step: &mut Step) -> Result<Neighbours, Failure> {
     Ok(found)
 }
 
-/// The highest attempt among the suspects of `queue` that the sender's session holds; 0 if it holds none.
-pub fn highest_suspect(step: &mut Step, queue: Queue) -> Result<u32, Failure> {
-    let mut highest = 0;
-    for key in expiry::owned_keys(step.overlay, step.command, &queue.jobs(State::Held), DELETE_RANGE_MAX)? {
+/// The suspects of `queue` that the sender's session holds.
+pub fn held_suspects(step: &mut Step, queue: Queue, attempts: Attempts) -> Result<HeldSuspects, Failure> {
+    let held = queue.jobs(State::Held);
+    let mut found = HeldSuspects::None;
+    for key in expiry::owned_keys(step.overlay, step.command, &held, DELETE_RANGE_MAX)? {
         let header = Header::split(&step.value(&key)?.unwrap_or_default()).0;
+        if header.taken == 0 || !attempts::may_be_isolated(step, header) {
+            continue;
+        }
+        if attempts.of_held(step, queue, &key[held.len()..], header)?.needs_isolation(header.taken, header.suspect) {
+            return Ok(HeldSuspects::Isolated);
+        }
         if header.suspect {
-            highest = highest.max(header.taken);
+            found = HeldSuspects::Sharing;
         }
     }
-    Ok(highest)
+    Ok(found)
 }
 
 fn mark(step: &mut Step, job: &[u8], ms: u64) -> Result<(), Abort> {

@@ -26,6 +26,8 @@ use quorate_base::limits::KEY_BYTES_MAX;
 
 const TYPED_SPACE: u8 = 1;
 const INTEGER: u8 = 0x10;
+/// Its tag, its length and its digits.
+const INTEGER_BYTES_MAX: usize = 1 + 1 + 8;
 const KEYWORD: u8 = 0x21;
 const VECTOR: u8 = 0x30;
 /// Ends a text or a vector.
@@ -256,6 +258,16 @@ pub(super) fn split_schedule(schedule: &[u8], name_bytes: usize) -> Option<(&[u8
 /// The key element `[first second]`.
 pub fn pair(first: &[u8], second: &[u8]) -> Vec<u8> {
     [&[VECTOR], first, second, &[END]].concat()
+}
+
+/// The ways to read `element` as a [`pair`] that ends with an [`integer`]. The engine cannot parse the first part, so
+/// there may be several, of which only one has a whole element there.
+pub(super) fn numbered(element: &[u8]) -> impl Iterator<Item = (&[u8], u64)> {
+    let both = element.strip_prefix(&[VECTOR]).and_then(|rest| rest.strip_suffix(&[END])).unwrap_or_default();
+    (both.len().saturating_sub(INTEGER_BYTES_MAX)..both.len()).filter_map(move |at| {
+        let (first, second) = both.split_at(at);
+        split_integer(second).filter(|(_, rest)| rest.is_empty()).map(|(number, _)| (first, number))
+    })
 }
 
 /// `number` as a key element.

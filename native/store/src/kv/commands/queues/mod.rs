@@ -13,12 +13,14 @@
 //! - **Dead-lettering cannot fail**: no limit applies, and the letter is built from the job's bytes.
 //! - **The rules of cluster version 3 apply only to an *extended* queue**, a flag in its total that only that version
 //!   can set. Older commands therefore keep their effect, and a plain queue looks up nothing more (`queues::catalog`).
+//! - **Defaults follow the cluster version of the command** (`Step::has_safe_defaults`), never a changed constant.
 //! - **Only the first job of an ordering key is ready, delayed or held**, so a claim never skips jobs
 //!   (`queues::ordering`).
 //! - **A job that becomes claimable causes an event under `:ready`**, the only prefix that consumers watch. Resuming a
 //!   queue or freeing a slot therefore rewrites its last ready job (`queues::flow`).
 //! - **One command does a bounded amount of work** (`step::Budget`). Deletion and trimming continue in later ones.
 
+mod attempts;
 mod catalog;
 mod claims;
 mod dead_letters;

@@ -13,15 +13,17 @@
 use quorate_base::error::Failure;
 use quorate_base::planted::{self, Defect};
 
+use super::attempts::Attempts;
 use super::catalog;
 use super::entries::EDN;
 use super::layout::{self, Log, Queue};
 use crate::kv::commands::step::Step;
 use crate::kv::record::totals::Sums;
 
-const ATTEMPTS: u64 = 5;
 const RETRY_MS: u64 = 1_000;
 const BACKOFF_MAX_MS: u64 = 3_600_000;
+/// Jobs that have failed together must not all return together.
+const JITTER_PERCENT: u64 = 20;
 /// Claims and settlements count the held jobs up to the limit.
 const CONCURRENCY_MAX: u64 = 1_000;
 
@@ -47,7 +49,7 @@ impl Limit {
 }
 
 pub struct QueueOptions {
-    pub attempts: u64,
+    pub attempts: Attempts,
     retry_ms: u64,
     retry_max_ms: u64,
     /// By how much a backoff may be shortened at random.
@@ -68,12 +70,13 @@ impl QueueOptions {
     pub fn read(step: &mut Step, queue: Queue) -> Result<QueueOptions, Failure> {
         let value = step.value(&queue.options())?.unwrap_or_default();
         let extended: &[u8] = if catalog::is_extended(step, queue)? { &value } else { b"" };
+        let default_jitter = if step.has_safe_defaults() { JITTER_PERCENT } else { 0 };
         Ok(QueueOptions {
             retry_max_ms: number(extended, ":retry-max-ms").unwrap_or(BACKOFF_MAX_MS),
-            jitter_percent: number(extended, ":retry-jitter-percent").unwrap_or(0).min(100),
+            jitter_percent: number(extended, ":retry-jitter-percent").unwrap_or(default_jitter).min(100),
             paused: field(extended, ":paused") == Some("true"),
             concurrency: number(extended, ":concurrency").map(|limit| limit.clamp(1, CONCURRENCY_MAX) as usize),
-            attempts: number(&value, ":attempts").unwrap_or(ATTEMPTS).max(1),
+            attempts: Attempts::of(step, number(&value, ":attempts")),
             retry_ms: number(&value, ":retry-ms").unwrap_or(RETRY_MS),
             dead: dead_letter_queue(&value),
         })

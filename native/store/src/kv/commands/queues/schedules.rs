@@ -73,14 +73,20 @@ impl Stored {
         Ok(Stored { next, last, name_bytes, recurrence, value, exclusive: reader.u8() == Ok(1), is_extended: false })
     }
 
+    /// Whether an unfinished job of the schedule `id` prevents one for `tick`.
+    fn excludes(&self, step: &Step, queue: Queue, id: &[u8], tick: u64) -> Result<bool, Failure> {
+        if !self.exclusive || planted::is(Defect::ExclusiveTicksOverlap) {
+            return Ok(false);
+        }
+        let around = [tick.saturating_sub(TICKS_WITHIN_MS), tick.saturating_add(TICKS_WITHIN_MS)];
+        let [from, to] = around.map(|time| key_in(DATA, &queue.id(&job_id(id, time))));
+        Ok(!step.overlay.keys(&from, &to, 1)?.is_empty())
+    }
+
     /// Enqueues the job of the schedule `id` for `tick`. Returns false if an unfinished job prevents that.
     fn enqueue(&self, step: &mut Step, queue: Queue, id: &[u8], tick: u64) -> Result<bool, Abort> {
-        if self.exclusive && !planted::is(Defect::ExclusiveTicksOverlap) {
-            let around = [tick.saturating_sub(TICKS_WITHIN_MS), tick.saturating_add(TICKS_WITHIN_MS)];
-            let [from, to] = around.map(|time| key_in(DATA, &queue.id(&job_id(id, time))));
-            if !step.overlay.keys(&from, &to, 1)?.is_empty() {
-                return Ok(false);
-            }
+        if self.excludes(step, queue, id, tick)? {
+            return Ok(false);
         }
         let job = Enqueue { id: job_id(id, tick).into(), value: self.value.clone(), ..Enqueue::default() };
         Ok(matches!(jobs::enqueue(step, queue, &job)?, Enqueued::Added))
@@ -137,6 +143,18 @@ pub fn run_now(step: &mut Step, queue: Queue, id: &[u8]) -> Result<i64, Abort> {
         time += 1;
     }
     Ok(if schedule.enqueue(step, queue, id, time)? { time as i64 } else { -1 })
+}
+
+/// Whether `job` is the id of a tick of an exclusive schedule that has an unfinished job.
+pub fn excludes(step: &mut Step, queue: Queue, job: &[u8]) -> Result<bool, Failure> {
+    let now = step.command.time_ms;
+    for (id, tick) in layout::numbered(job).filter(|(_, tick)| tick.abs_diff(now) <= TICKS_WITHIN_MS) {
+        if let Some(schedule) = Stored::read(step, &queue.schedule(id))? {
+            step.budget.spend(schedule.value.len());
+            return schedule.excludes(step, queue, id, tick);
+        }
+    }
+    Ok(false)
 }
 
 fn latest(step: &mut Step) -> Result<u64, Failure> {

@@ -11,17 +11,17 @@ use crate::kv::tests::support::get;
 
 impl Store {
     /// In how many milliseconds each delayed job is due.
-    fn delays(&self) -> Vec<u64> {
+    pub(super) fn delays(&self) -> Vec<u64> {
         let later = scan_all(&self.reader, &MAIL.jobs(State::Later), 0);
         later.iter().map(|job| Header::split(&job.entry.value).0.sums.count - self.time_ms).collect()
     }
 
-    fn total(&self) -> String {
+    pub(super) fn total(&self) -> String {
         let answer = self.reader.read(&Read::Total { prefix: MAIL.prefix().into() }.encode()).unwrap();
         String::from_utf8_lossy(&GetAnswer::decode(answer.into()).unwrap().found.unwrap().value).into_owned()
     }
 
-    fn details(&self, name: &str) -> Bytes {
+    pub(super) fn details(&self, name: &str) -> Bytes {
         get(&self.reader, &MAIL.details(&job(name).id)).found.unwrap().value
     }
 }

@@ -1,5 +1,6 @@
 //! The rules of queues and logs, through the machine's commands.
 
+mod defaults;
 mod failures;
 mod flow;
 mod isolation;

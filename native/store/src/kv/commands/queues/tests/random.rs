@@ -20,7 +20,8 @@ fn random_write(rng: &mut Rng, store: &Store) -> Write {
         0 => {
             let more =
                 ["", ":paused true", ":concurrency 2", ":retry-max-ms 900 :retry-jitter-percent 50"][rng.below(4)];
-            return edn(MAIL.options(), &format!("{{:attempts {n} :limit-count 9 {more}}}"));
+            let attempts = if n < 4 { format!(":attempts {n}") } else { String::new() };
+            return edn(MAIL.options(), &format!("{{{attempts} :limit-count 9 {more}}}"));
         }
         1 => return edn(EVENTS.options(), &format!("{{:keep-ms {n} :keep-count 9 :limit-heft 80}}")),
         2 => return edn(EVENTS.reader(&id), &format!("{{:at [999 0] :seen {{:count {n}}}}}")),
@@ -82,7 +83,16 @@ fn replicas_agree_whatever_their_batches_caches_and_storage_engines() {
                 let id = CommandId { node: rng.below(2) as u64, incarnation: 1, sequence: index };
                 let time_ms = index * 100;
                 let stamp_ms = (seed % 2 == 1).then_some(index * 100);
-                let command = Committed { id, term: 1, time_ms, stamp_ms, seed: index, ..committed(index, body) };
+                let cluster_version = if stamp_ms.is_some() && round >= 10 { 5 } else { 0 };
+                let command = Committed {
+                    id,
+                    term: 1,
+                    time_ms,
+                    stamp_ms,
+                    cluster_version,
+                    seed: index,
+                    ..committed(index, body)
+                };
                 outcomes.extend(apply_noting(&mut single.machine, std::slice::from_ref(&command), &[]));
                 commands.push(command);
             }
