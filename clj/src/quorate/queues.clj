@@ -109,7 +109,8 @@
 (def ^:private work-options
   #{:threads :within-ms :grace-ms :interrupt? :weights :undecodable-ms :skip-unknown-tags? :keep-alive?
     :thread-factory :detach-on-close? :on-drained})
-(def ^:private queue-options #{:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :replace-options?})
+(def ^:private queue-options
+  #{:attempts :default-attempts? :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :replace-options?})
 (def ^:private queue-amounts {:limit #{:count :bytes}})
 
 ;; -------------------------------------------------------------------------------------------------------- queues
@@ -119,10 +120,12 @@
   over the stored ones, and opening by name alone adopts them and creates nothing. `opts`:
 
       :limit {:count n :bytes n}   maximum unfinished jobs; at the limit, [[put!]] waits (backpressure)
-      :attempts n                  attempts before a job is dead-lettered (5)
+      :attempts n                  attempts before a job is dead-lettered. By default a job gets 25, one with a :key any
+                                   number, and five crashes make a dead letter of either
+      :default-attempts? b         true in [[options]] while that default applies, which sending them back then keeps
       :retry-ms n                  the initial retry backoff (1000), doubled after each failure
       :retry-max-ms n              the longest backoff (one hour)
-      :retry-jitter x              shortens each backoff at random by up to this fraction, from 0 to 1 (0)
+      :retry-jitter x              shortens each backoff at random by up to this fraction, from 0 to 1 (0.2)
       :concurrency n               the most jobs that are held at once in the whole cluster, from 1 to 1000
       :dead name                   the dead-letter queue ([name :dead])
       :timeout-ms n                this handle's command timeout (the node's :default-command-timeout); not stored
@@ -446,8 +449,9 @@
 
 (defn retry-dead!
   "Moves the dead letters of `queue` back into it with fresh attempts, each atomically. Returns a CompletableFuture of
-  the number moved. A letter stays if it is held or its job's `:id` is in use again. Fails with ex-info `:queues/full`,
-  which has the number `:retried`. The second argument is a letter's id, or a map of:
+  the number moved. A letter stays if it is held, its job's `:id` is in use again, or it is a tick of a
+  `:skip-if-unfinished?` schedule that has an unfinished job. Fails with ex-info `:queues/full`, which has the number
+  `:retried`. The second argument is a letter's id, or a map of:
 
       :id k            only the letter with this id in [[dead-letters]]
       :from queue      the dead-letter queue to search, such as a former one (the current one)

@@ -62,7 +62,8 @@ public final class JobQueue<T> {
     /**
      * A queue's stored options. See also {@link QueueControls}.
      *
-     * @param attempts the attempts before a job is dead-lettered
+     * @param attempts the attempts before a job is dead-lettered; the {@linkplain QueueOption#attempts default} does
+     *     not limit jobs with an ordering key
      * @param retryAfter the initial retry backoff
      * @param limit the maximum number of unfinished jobs
      * @param limitBytes their maximum total size
@@ -246,8 +247,8 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Requeues the jobs of all this queue's dead letters, with their attempts reset. A letter stays if it is held, or
-     * if its job's id is in use again.
+     * Requeues the jobs of all this queue's dead letters, with their attempts reset. A letter stays if it is held, if
+     * its job's id is in use again, or if it is a tick of a schedule that now skips because a job is unfinished.
      *
      * @return how many were requeued
      */

@@ -19,6 +19,6 @@ public record QueueControls(boolean paused, OptionalLong concurrency, Optional<D
                 Clj.flag(options, "paused?"),
                 Clj.optionalNumber(options, "concurrency"),
                 Clj.duration(options, "retry-max-ms"),
-                jitter == null ? 0 : jitter.doubleValue());
+                jitter.doubleValue());
     }
 }

@@ -33,9 +33,11 @@ public final class QueueOption extends Option {
     }
 
     /**
-     * Sets the number of attempts before a job is dead-lettered.
+     * Sets the number of attempts before a job is dead-lettered. By default a job gets 25, which last about 13 hours,
+     * and one with an ordering key any number; five crashes make a dead letter of either. This option replaces all
+     * three rules.
      *
-     * @param n must be positive; defaults to 5
+     * @param n must be positive
      * @return the option
      */
     public static QueueOption attempts(int n) {
@@ -54,7 +56,7 @@ public final class QueueOption extends Option {
     }
 
     /**
-     * Caps the retry backoff. With enough {@link #attempts}, a job can then outlast a long outage of another service.
+     * Caps the retry backoff.
      *
      * @param pause at least {@link #retryAfter}; defaults to one hour
      * @return the option
@@ -67,7 +69,7 @@ public final class QueueOption extends Option {
     /**
      * Shortens each backoff at random, so that jobs that failed together do not all return together.
      *
-     * @param fraction the most that is taken off, from 0 to 1, rounded to hundredths; defaults to 0
+     * @param fraction the most that is taken off, from 0 to 1, rounded to hundredths; defaults to 0.2
      * @return the option
      */
     public static QueueOption jitter(double fraction) {

@@ -59,8 +59,8 @@ public final class Txn {
     }
 
     /**
-     * Requires the key to have this value. For counters, and for EDN maps and sets, whose order may differ, use
-     * {@link #ifRevision} instead.
+     * Requires the key to have this value. A counter has its digits as its value. For EDN maps and sets, whose order
+     * may differ, use {@link #ifRevision} instead.
      *
      * @param key the key
      * @param value the value

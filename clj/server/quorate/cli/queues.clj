@@ -123,7 +123,8 @@
 (defn retry-dead [{{ref "--ref"} :options, :as context} [queue]]
   (let [result (data context "POST" (target context queue "/dead/retry" :ref ref) nil)]
     (when (and ref (= 0 (:retried result)))
-      (stop 1 "Dead letter " ref " is missing or held, or its job's id is in use; see quorate dead list."))
+      (stop 1 "Dead letter " ref " is missing or held, its job's id is in use, or its schedule has an unfinished job;"
+            " see quorate dead list."))
     (say context result (str "Requeued " (tables/amount (:retried result) "job") "."))))
 
 (defn purge-dead [{{ref "--ref"} :options, :as context} [queue]]

@@ -89,7 +89,7 @@
                       #(d/dosync producer (swap! count inc) (q/put! queue 1) (q/append! log 1))]]
         (run! q/delete!! own)
         (write!)
-        (is (= [5 {}] [(:attempts (q/options queue)) (q/options log)]))))))
+        (is (= [25 {}] [(:attempts (q/options queue)) (q/options log)]))))))
 
 ;; Resetting :dead got past a check that looked only at the new options.
 (deftest changing-options-needs-a-grant-to-the-current-dead-letter-queue

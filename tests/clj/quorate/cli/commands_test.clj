@@ -127,7 +127,7 @@
         table #(ok "queues" % ":flow" "--keys" "edn")]
     (flow "configure" "--concurrency" 2 "--retry-jitter" "0.5" "--attempts" 9)
     (flow "configure" "--attempts" "default")
-    (is (= [2 0.5 5] ((juxt :concurrency :retry-jitter :attempts) (q/options queue))))
+    (is (= [2 0.5 25] ((juxt :concurrency :retry-jitter :attempts) (q/options queue))))
     (is (= [2 2] (for [flags [[] ["--attempts" "many"]]] (first (apply run *url* "queues" "configure" "flow" flags)))))
     (doseq [k [7 7 8]]
       (flow "put" 1 "--key" k))

@@ -153,7 +153,7 @@
 
 (deftest backoff-has-a-cap-and-jitter
   (testing "the cap may exceed the default of an hour"
-    (let [queue (fresh {:retry-ms (* 10 hour), :retry-max-ms (* 12 hour)})
+    (let [queue (fresh {:retry-ms (* 10 hour), :retry-max-ms (* 12 hour), :retry-jitter 0})
           id    (q/put!! queue :job)]
       (dotimes [_ 3]
         (q/reschedule!! queue id {:delay-ms 0})
@@ -170,16 +170,16 @@
 (deftest new-options-are-shown-only-while-they-are-set
   (let [opts  {:retry-max-ms 5000, :retry-jitter 0.29, :concurrency 2}
         queue (fresh opts)
-        shown #(dissoc (q/options queue) :attempts :retry-ms :dead)]
+        shown #(dissoc (q/options queue) :attempts :default-attempts? :retry-ms :dead)]
     (is (= opts (shown)))
     (is (identical? queue (q/queue (store) (:name queue) opts)))
     (q/pause!! queue)
     (is (= (q/options queue) (q/configure!! queue (q/options queue))))
     (q/configure!! queue {:replace-options? true})
     (q/queue (store) (:name queue) {:attempts 2, :replace-options? true})
-    (is (= {:paused? true} (shown)))
+    (is (= {:paused? true, :retry-jitter 0.2} (shown)))
     (q/configure!! queue {:paused? false})
-    (is (= {} (shown)))))
+    (is (= {:retry-jitter 0.2} (shown)))))
 
 (deftest invalid-options-are-refused
   (let [queue (fresh {:retry-max-ms 2000})]

@@ -29,13 +29,13 @@
   (let [dead    [(random-uuid) "é" -1]
         queue   (fresh {:attempts 1, :limit {:count 1}, :dead dead})
         adopted (q/queue (store) (:name queue))]
-    (is (= {:attempts 1, :retry-ms 1000, :limit {:count 1}, :dead dead} (q/options adopted)))
+    (is (= {:attempts 1, :retry-ms 1000, :retry-jitter 0.2, :limit {:count 1}, :dead dead} (q/options adopted)))
     (q/put!! adopted :a)
     (is (= :queues/full (error-of (d/dosync (store) (q/put! adopted :b)))))
     (q/retry!! (next-job adopted))
     (is (= [:a] (map :job (listed (q/queue (store) dead)))))
     (q/queue (store) (:name queue) {:retry-ms 5})
-    (is (= {:attempts 5, :retry-ms 5, :limit {:bytes 9}, :dead dead}
+    (is (= {:attempts 25, :default-attempts? true, :retry-ms 5, :retry-jitter 0.2, :limit {:bytes 9}, :dead dead}
            (q/configure!! adopted {:attempts nil, :limit {:bytes 9}})
            (q/options queue)))))
 
@@ -43,7 +43,7 @@
   (let [queue   (fresh)
         changes [{:attempts 2} {:retry-ms 3} {:dead :elsewhere} {:limit {:count 4}}]]
     (run! deref (mapv #(q/configure! queue %) changes))
-    (is (= (apply merge changes) (q/options queue)))))
+    (is (= (apply merge {:retry-jitter 0.2} changes) (q/options queue)))))
 
 (deftest raising-a-limit-admits-waiting-puts
   (let [queue (doto (fresh {:limit {:count 1}}) (q/put!! :first))

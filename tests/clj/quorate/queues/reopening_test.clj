@@ -145,7 +145,8 @@
     (q/log (store) :replaced limit)
     (is (= {:keep {:ms 9}} (q/configure!! log {:keep {:ms 9}, :replace-options? true})))
     (q/queue (store) :replaced {:retry-ms 7, :replace-options? true})
-    (is (= {:attempts 5, :retry-ms 7, :dead [:replaced :dead]} (q/options queue)))
+    (is (= {:attempts 25, :default-attempts? true, :retry-ms 7, :retry-jitter 0.2, :dead [:replaced :dead]}
+           (q/options queue)))
     (is (= {:attempts 3, :retry-ms 1000, :dead [:replaced :dead]}
            (q/configure!! queue {:attempts 3, :replace-options? true})))))
 

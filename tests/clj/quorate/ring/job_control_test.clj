@@ -75,7 +75,8 @@
     (is (= [204 204 given] [(patch given) (patch (fetch "tuned/options")) (shown)]))
     (are [body] (= 400 (patch body))
       {:retry_jitter 1.5} {:retry_jitter "1"} {:concurrency 0} {:concurrency 1001} {:paused 1} {:retry_max_ms 0})
-    (is (= [204 {:retry_max_ms 5000}] [(patch {:retry_jitter nil, :concurrency nil, :paused false}) (shown)]))))
+    (is (= [204 {:retry_max_ms 5000, :retry_jitter 0.2}]
+           [(patch {:retry_jitter nil, :concurrency nil, :paused false}) (shown)]))))
 
 (deftest a-take-chooses-among-several-queues
   (post "low%2F%C3%A9" "later")

@@ -72,6 +72,15 @@
       (end! q/done!!)
       (is (= [12 9 []] (stats))))))
 
+;; Each server counted only the failures since its own first look, so a failing queue was shown as fine.
+(deftest failures-count-although-nobody-has-looked
+  (with-shared-server [store http]
+    (let [queue (q/queue store "billing")]
+      (dotimes [n 4] (q/put!! queue n))
+      (q/done!! (q/take!! queue))
+      (dotimes [_ 3] (q/retry!! (q/take!! queue) {:delay-ms 36000000}))
+      (is (= ["failing"] (:attention (data http "GET /_queues/billing/stats")))))))
+
 (deftest the-oldest-job-ages-from-when-it-was-due
   (with-shared-server [store http]
     (let [queue (q/queue store "aged")

@@ -166,14 +166,14 @@ class JobControlTest {
         queue.pause().join();
         assertEquals(Optional.empty(), queue.poll(SHORT).join());
         assertTrue(queue.stats().paused());
-        assertEquals(new QueueControls(true, OptionalLong.of(1), Optional.empty(), 0), queue.controls());
+        assertEquals(new QueueControls(true, OptionalLong.of(1), Optional.empty(), 0.2), queue.controls());
 
         queue.resume().join();
         assertEquals("1", next(queue).value());
         assertEquals(Optional.empty(), queue.poll(SHORT).join());
         queue.configure(QueueOption.unlimitedConcurrency()).join();
         assertEquals("2", next(queue).value());
-        assertEquals(new QueueControls(false, OptionalLong.empty(), Optional.empty(), 0), queue.controls());
+        assertEquals(new QueueControls(false, OptionalLong.empty(), Optional.empty(), 0.2), queue.controls());
     }
 
     @Test

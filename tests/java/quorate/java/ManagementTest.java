@@ -39,14 +39,14 @@ class ManagementTest {
         assertFalse(queue.exists());
         store.queue("options", Codec.text(), QueueOption.limit(7), QueueOption.deadLettersTo("failed"));
         assertEquals(
-                new JobQueue.Options(5, HOUR, OptionalLong.of(7), OptionalLong.empty(), Optional.of("failed")),
+                new JobQueue.Options(25, HOUR, OptionalLong.of(7), OptionalLong.empty(), Optional.of("failed")),
                 queue.configure(QueueOption.retryAfter(HOUR)).get());
         queue.put("x").get();
         queue.take().get().dead("why").get();
         assertEquals(1, store.queue("failed", Codec.bytes()).state().jobs());
         assertEquals("why", queue.deadLetters().take().get().value().reason());
         assertEquals(
-                new JobQueue.Options(5, HOUR, OptionalLong.empty(), OptionalLong.empty(), Optional.empty()),
+                new JobQueue.Options(25, HOUR, OptionalLong.empty(), OptionalLong.empty(), Optional.empty()),
                 queue.configure(QueueOption.unlimited(), QueueOption.defaultDeadLetters()).get());
         assertThrows(QuorateException.class, () -> store.queue("options", Codec.text(), QueueOption.unlimited()));
         assertTrue(store.catalog().queues().contains("options"));

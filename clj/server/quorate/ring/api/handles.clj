@@ -67,6 +67,7 @@
 (defn- option [grant [field value]]
   (case field
     "attempts"     [:attempts (amount field value)]
+    "default_attempts" [:default-attempts? (checked field value "true or false" boolean?)]
     "retry_ms"     [:retry-ms (amount field value)]
     "retry_max_ms" [:retry-max-ms (amount field value)]
     "retry_jitter" [:retry-jitter (checked field value "a number from 0 to 1" #(and (number? %) (<= 0 (double %) 1)))]

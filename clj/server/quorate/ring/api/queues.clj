@@ -28,7 +28,7 @@
   "Changes the stored options."
   [context request]
   (handles/configure! context request #{"attempts" "retry_ms" "retry_max_ms" "retry_jitter" "concurrency" "paused"
-                                        "limit" "dead" "dead_edn"}))
+                                        "limit" "dead" "dead_edn" "default_attempts"}))
 
 (defn pause!
   "Stops the delivery of jobs."

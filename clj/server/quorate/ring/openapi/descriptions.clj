@@ -92,7 +92,8 @@
    last attempt the reason of its dead letter."
    "takeDeadLetter"   "Acknowledge or release the letter at its `Location`. One that runs out of attempts itself moves
                       to `/dead/dead`."
-   "retryDeadLetters" (str "The jobs get fresh attempts. A letter stays if its job's id is in use again. " letters)
+   "retryDeadLetters" (str "The jobs get fresh attempts. A letter stays if its job's id is in use again, or if it is a"
+                           " tick that would overlap another with skip_if_unfinished. " letters)
    "purgeDeadLetters" letters})
 
 (def ^:private draining

@@ -119,7 +119,10 @@
                                                        :retry_jitter {:type "number", :minimum 0, :maximum 1}
                                                        :dead (assoc string :minLength 1))
                                                 nullable)
-                                {:dead_edn (doc {} "Replaces dead if that is not a string. PATCH ignores it.")})
+                                {:dead_edn (doc {} "Replaces dead if that is not a string. PATCH ignores it.")
+                                 :default_attempts
+                                 (doc flag (str "attempts is the default, which does not limit jobs with a key. Sent"
+                                                " back with the same attempts, it keeps that default."))})
                         "Null resets an option. retry_max_ms must be at least retry_ms.")
      :QueueCounts  (object {:count natural, :bytes natural, :held natural, :dead natural
                             :oldest (doc (nullable natural) "The revision that enqueued the next ready job.")}

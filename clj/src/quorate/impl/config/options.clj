@@ -58,6 +58,7 @@
    :on-lost       ["a function" ifn?]
    :progress-fn   ["a function" ifn?]
    :attempts      ["a positive integer" pos-int?]
+   :default-attempts? flag
    :threads       ["a positive integer" pos-int?]
    :retry-ms      ms
    :delay-ms      ["a non-negative number of milliseconds" nat-int?]

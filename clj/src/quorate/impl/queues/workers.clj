@@ -10,6 +10,7 @@
             [quorate.impl.queues.consuming.job :as job]
             [quorate.impl.queues.consuming.reasons :as reasons]
             [quorate.impl.queues.consuming.selector :as selector]
+            [quorate.impl.queues.managing.inspection :as inspection]
             [quorate.impl.queues.storage.layout :as layout]
             [quorate.impl.queues.workers.drain :as drain]
             [quorate.impl.queues.workers.keep-alive :as keep-alive]
@@ -121,12 +122,13 @@
 (defn- fail!
   "Only a dead letter keeps the stack trace: in an outage, one for each waiting job could fill the store."
   [worker job failure]
-  (let [{:keys [attempts dead]} (ask job #(layout/options! % :local))
-        left                    (when attempts (max 0 (- (long attempts) (long (:attempt job)))))]
+  (let [{:keys [dead] :as options} (ask job #(layout/options! % :local))
+        left (when options (ask job #(inspection/attempts-left! % options (:place (:inside job)) (:attempt job))))]
     (report! worker job failure
              (when (job/undecided? job)
                (cond (nil? left) "is retried if it has attempts left, and otherwise becomes a dead letter"
                      (= 0 left)  "becomes a dead letter"
+                     (= :unlimited left) "will be retried, while later jobs with its key wait"
                      :else       (str "will be retried (attempts left: " left ")"))))
     (if (and (= 0 left) (ask job #(reasons/room-for-trace! (layout/sibling % dead))))
       (job/last-retry failure)

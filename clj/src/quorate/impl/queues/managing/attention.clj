@@ -1,6 +1,5 @@
 (ns quorate.impl.queues.managing.attention
-  "Decides from a queue's summary why it needs an operator's attention. The thresholds match the shipped alerts."
-  (:require [quorate.impl.per-node :refer [defstate]]))
+  "Decides from a queue's summary why it needs an operator's attention. The thresholds match the shipped alerts.")
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -9,37 +8,19 @@
 (def ^:private stalled-ms 900000)
 (def ^:private held-too-long-ms 3600000)
 (def ^:private ^:const failures-min "So many failures in a row make a queue failing that used to work." 3)
-(def ^:private ^:const queues-max "Bounds what is remembered about queues that have been deleted." 8192)
 
-(defstate last-successes
-  "An atom of each queue's `:completed` and `:failed`, as they were when this node first saw the former."
-  [_]
-  (atom {}))
+(defn- failing? [{:keys [completed failed failed-in-a-row dead], jobs :count, :or {failed-in-a-row 0}}]
+  (and (pos? (+ (long jobs) (long dead)))
+       (if (zero? (long completed)) (pos? (long failed)) (<= failures-min (long failed-in-a-row)))))
 
-(defn- failures-in-a-row!
-  "A lower bound, because the cluster only counts attempts."
-  ^long [{:keys [rt id]} {:keys [completed failed]}]
-  (let [remember (fn [known]
-                   (let [before (get known id)]
-                     (if (and (= completed (:completed before)) (<= (long (:failed before)) (long failed)))
-                       known
-                       (assoc (when (or before (< (count known) queues-max)) known)
-                              id {:completed completed, :failed failed}))))]
-    (- (long failed) (long (:failed (get (swap! (last-successes rt) remember) id))))))
-
-(defn- failing?! [queue {:keys [completed failed dead], jobs :count, :as summary}]
-  (let [in-a-row (failures-in-a-row! queue summary)]
-    (and (pos? (+ (long jobs) (long dead)))
-         (if (zero? (long completed)) (pos? (long failed)) (<= failures-min in-a-row)))))
-
-(defn reasons!
+(defn reasons
   "The reasons, most urgent first. No worker is expected for a queue whose next job is a dead `letter?`."
-  [queue {:keys [workers held dead paused? oldest-age-ms oldest-held-age-ms] :as summary} letter?]
+  [{:keys [workers held dead paused? oldest-age-ms oldest-held-age-ms] :as summary} letter?]
   (let [exceeds?   (fn [ms limit-ms] (and ms (<= (long limit-ms) (long ms))))
         waits?     #(and (not paused?) (not letter?) (exceeds? oldest-age-ms %))
         no-worker? (and (= 0 workers held) (waits? no-worker-ms))]
     (cond-> []
-      (failing?! queue summary)                      (conj "failing")
+      (failing? summary)                             (conj "failing")
       no-worker?                                     (conj "no_worker")
       (exceeds? oldest-held-age-ms held-too-long-ms) (conj "held_too_long")
       (and (not no-worker?) (waits? stalled-ms))     (conj "stalled")

@@ -107,6 +107,12 @@
   ^Answer [queue position]
   (futures/then (layout/read! queue :local (layout/details-key queue position)) (comp job-details/details :value)))
 
+(defn attempts-left!
+  "A future of how many attempts follow the `attempt` of the job at `place`, or of `:unlimited`."
+  ^Answer [queue {:keys [attempts default-attempts?] :as _options} place attempt]
+  (futures/then (if default-attempts? (details! queue (entries/position-of place entries/no-bytes)) (futures/done nil))
+                #(if (:key %) :unlimited (max 0 (- (long attempts) (long attempt))))))
+
 (defn head!
   "A future of the [[job-details/head]] of the encoded `ordering` key, or of nil."
   ^Answer [queue consistency ordering]

@@ -108,4 +108,5 @@
                               :workers   (transduce (map :threads) + processes)
                               :processes processes
                               :capped?   (or more? (some :capped? [total states dead]))}))]
-    (assoc counts :attention (attention/reasons! queue counts (:letter? states)))))
+    (assoc counts :attention (attention/reasons (merge counts (select-keys total [:failed-in-a-row]))
+                                                (:letter? states)))))

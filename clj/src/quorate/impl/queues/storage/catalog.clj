@@ -43,6 +43,7 @@
 ;; ------------------------------------------------------------------------------------------------------ options
 
 (def default-retry-ms 1000)
+(def default-attempts "For a job without an ordering key; see `attempts.rs` in the engine." 25)
 
 (def ^:private extended-paths
   "The engine ignores these options until the queue has been refreshed; see [[ops/refresh]]."
@@ -106,9 +107,11 @@
    :log   {:keep nil, :limit nil}})
 
 (defn with-resets
-  "With `:replace-options?`, `opts` reset the options that they do not name."
-  [kind opts]
-  (if (:replace-options? opts) (merge (defaults kind) opts) opts))
+  "With `:replace-options?`, `opts` reset the options that they do not name. Default attempts that were read and are
+  sent back stay the default: stored, they would also limit the jobs with an ordering key."
+  [kind {:keys [replace-options? default-attempts? attempts] :as opts}]
+  (cond-> (if replace-options? (merge (defaults kind) opts) opts)
+    (and default-attempts? (= default-attempts attempts)) (assoc :attempts nil)))
 
 (defn canonical-changes
   "A value that is equal for `opts` with the same effect on the stored options, or nil if they have none."

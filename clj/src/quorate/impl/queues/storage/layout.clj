@@ -19,6 +19,7 @@
 
 (def ^:private ^:const header-bytes "See [[codec/numbers]]." 29)
 (def ^:private ^:const epoch-ms-min "Where a job has its times, 0.3.0 stored running sums." 1000000000000)
+(def ^:private ^:const default-jitter 0.2)
 
 (def ^:private ready-element (entries/element-bytes :ready))
 (def ^:private held-element (entries/element-bytes :held))
@@ -62,8 +63,12 @@
   [{:keys [rt timeout-ms]} queue-name]
   (target rt queue-name timeout-ms nil))
 
-(defn with-defaults [queue opts]
-  (merge {:attempts 5, :retry-ms catalog/default-retry-ms, :dead (default-dead-name queue)} opts))
+(defn with-defaults
+  "The stored `opts`, and what the engine uses in place of the others from cluster version 5 on."
+  [queue opts]
+  (merge {:retry-ms catalog/default-retry-ms, :retry-jitter default-jitter, :dead (default-dead-name queue)}
+         (when-not (:attempts opts) {:attempts catalog/default-attempts, :default-attempts? true})
+         opts))
 
 (defn options!
   "A future of the options in effect."
