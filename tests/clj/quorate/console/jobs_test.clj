@@ -74,7 +74,15 @@
         (is (= {"time_ms" [2000 4000], "completed" [5 nil], "failed" [1 nil]}
                (value "(await import('./_page/queues/throughput.js'))
                          .rates(args.map(([time_ms, completed, failed]) => ({ time_ms, completed, failed })))"
-                      [0 10 1] [2000 20 3] [4000 0 0])))))))
+                      [0 10 1] [2000 20 3] [4000 0 0])))))
+    (testing "by default, a job with a key outlasts the attempts of other jobs"
+      (let [queue (q/queue store "keyed")]
+        (q/done!! (taken! queue "done"))
+        (run! #(q/put!! queue 1 {:id %, :key "ada"}) ["first" "second"])
+        (doseq [delay-ms (conj (vec (repeat 29 0)) day)]
+          (q/retry!! (q/take!! queue {:timeout-ms 60000}) {:delay-ms delay-ms, :reason "Bounced"}))
+        (go! "queues?queue=keyed")
+        (sees "Jobs are failing" "No dead letters." #"first Retrying .* Bounced [^a-z]* 30 " "second Blocked")))))
 
 (deftest finding-jobs
   (with-server [store server]
