@@ -140,7 +140,10 @@
                                    :failed    (doc natural "Attempts retried or dead-lettered so far.")
                                    :workers   (doc natural "Threads of JVM workers, idle or busy; not other takers.")})
                            {:bytes natural, :oldest_age_ms (doc natural "How long the next ready job has been due.")
-                            :oldest_held_age_ms (doc natural "The longest time for which a job has been held.")}
+                            :oldest_held_age_ms (doc natural "The longest time for which a job has been held.")
+                            :dead_edn (doc string "Its dead-letter queue, unless that is the default one.")
+                            :source_edn (doc string "The queue whose default dead-letter queue this is.")
+                            :missing (doc flag "No queue has this name.")}
                            limit flow capped)
      :QueuePage    (listing :queues :QueueSummary)
      :Job          (object state id due extras payload)
@@ -163,10 +166,10 @@
      :LogLimit   (amounts :count :bytes :heft)
      :LogOptions (doc (closed {} (update-vals options nullable)) "Null resets an option.")
      :LogCounts  (object (assoc writable :count natural, :bytes natural, :oldest (nullable natural))
-                         options {:unconfigured flag})
+                         options {:unconfigured flag, :missing (doc flag "No log has this name.")})
      :LogSummary (object (assoc writable :name string, :count natural, :bytes natural, :readers natural
                                 :lag (doc natural "How many entries the slowest reader is behind."))
-                         capped {:unconfigured flag})
+                         capped {:unconfigured flag, :missing flag})
      :LogPage    (listing :logs :LogSummary)
      :LogEntry   (object {:id string} payload)
      :LogEntries (object {:entries (arrays-of :LogEntry), :next string
