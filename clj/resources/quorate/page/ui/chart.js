@@ -53,6 +53,7 @@ function options({ unit, series }) {
     scales: {
       x: {
         range: ({ data: [times] }, from, to) => {
+          if (!times.length) return [Date.now() / 1000 - spanSecondsMin, Date.now() / 1000];
           const end = times.length === 1 ? from : to; // uPlot stretches a single sample over years
           return [Math.min(from, end - spanSecondsMin), end];
         },
