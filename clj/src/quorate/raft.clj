@@ -33,7 +33,7 @@
       :raft/shutdown         the node was closed
       :raft/state-machine    the reducer threw, or did not return a pair, or a query threw; the state is unchanged
       :raft/denied           a client's token is unknown, or lacks a right; nothing was done
-      :raft/no-result        a client's entry or query ran, but its result could not be encoded or decoded
+      :raft/no-result        the entry, write or query ran, but its result could not be encoded, decoded or kept
       :raft/membership       impossible membership change; from fluree's operations it is
                              :raft/cannot-add-server or :raft/cannot-remove-server
       :raft/cross-partition  the keys are in several partitions of a store, and must be in one; nothing was done

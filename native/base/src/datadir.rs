@@ -26,6 +26,7 @@ mod incarnations;
 mod last_backup;
 mod metadata;
 pub mod ownership;
+mod privacy;
 mod recovery_marker;
 mod replica;
 mod size;
@@ -210,6 +211,18 @@ impl DataDir {
         self.machine = Some(machine.to_owned());
     }
 
+    /// Keeps other users out of all that the node has created here. Some file systems have no modes, or give the
+    /// directory to a group, so a failure is only logged.
+    pub fn make_private(&self) {
+        if let Err(error) = privacy::restrict(&self.path) {
+            let path = self.path.display();
+            tracing::warn!(
+                "Cannot make the directories in {path} private: {error}. Give them to this process's user, or keep \
+                 other users out of {path} itself."
+            );
+        }
+    }
+
     /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
@@ -319,7 +332,8 @@ impl DataDir {
         }
     }
 
-    fn group(&self, group: u64) -> PathBuf {
+    /// The directory with the log, the snapshots and the state of `group`.
+    pub fn group(&self, group: u64) -> PathBuf {
         self.path.join(format!("{GROUP}{group}"))
     }
 

@@ -93,6 +93,14 @@ impl SessionTable {
         changed
     }
 
+    /// Whether the command `sequence` of the sender of `id` has taken effect, or never will.
+    pub fn has_reached(&self, id: &CommandId, sequence: u64) -> bool {
+        self.windows.get(&id.node).is_some_and(|window| {
+            let is_settled = sequence < window.low || window.contains(sequence);
+            window.incarnation > id.incarnation || (window.incarnation == id.incarnation && is_settled)
+        })
+    }
+
     /// The window of `node`, if it ever submitted anything.
     pub fn window(&self, node: u64) -> Option<&Window> {
         self.windows.get(&node)

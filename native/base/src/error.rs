@@ -57,6 +57,8 @@ numbered! {
         Busy = 21,
         /// The write would add data, and no majority has the disk space or the quota for it; nothing was done.
         NoSpace = 22,
+        /// The command was applied, but there was no memory to keep its result.
+        NoResult = 23,
     }
 }
 

@@ -27,5 +27,6 @@ pub mod planted;
 #[allow(missing_docs)]
 pub mod registrations;
 pub mod revision;
+pub mod rope;
 pub mod runtime;
 pub mod storage;

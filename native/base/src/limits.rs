@@ -19,6 +19,9 @@ pub const BATCH_COMMANDS_MAX: usize = 4_096;
 pub const REUSED_ITEMS_MAX: usize = 256;
 /// Maximum size of the commands in one Raft entry, in bytes; a single larger command gets its own entry.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The memory that the effects of one Raft entry of a store may take beyond its own size, by the leader's estimate; a
+/// single command may exceed it.
+pub const ENTRY_FOOTPRINT_BYTES_MAX: usize = 4 << 20;
 /// Raft entries proposed and not yet committed. A small number costs no speed, since the log writes everything that
 /// is queued at once.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 4;
@@ -208,8 +211,9 @@ pub const DATAGRAMS_BYTES_MAX: usize = 16 << 20;
 pub const TLS_FILE_BYTES_MAX: usize = 1 << 20;
 /// Registered clients of one Raft group. They must fit into [`BACKUP_PIECE_BYTES_MAX`]. Members must agree on it.
 pub const REGISTRATIONS_MAX: usize = 16_384;
-/// Bytes of results that a replica caches for all clients together; then the oldest are dropped.
-pub const CLIENT_RESULT_BYTES_MAX: usize = 256 << 20;
+/// Bytes of results that a replica caches for all clients together; then the oldest are dropped. The large results that
+/// its own process has yet to take get as much. A memory budget lowers both.
+pub const RESULT_BYTES_MAX: usize = 256 << 20;
 /// The longest session TTL of a client, in milliseconds. A session must not outlive its registration.
 pub const CLIENT_SESSION_MS_MAX: u64 = 300_000;
 /// Connections to a client port that are not authenticated yet; then the oldest is closed.

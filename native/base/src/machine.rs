@@ -12,7 +12,8 @@ use futures_util::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 
 use crate::command::CommandId;
-use crate::error::Failure;
+use crate::error::{Code, Failure};
+use crate::rope::Rope;
 
 /// A committed command; each is passed once, in log order.
 #[derive(Clone, Debug)]
@@ -68,6 +69,16 @@ pub type Notes = Vec<(Vec<u8>, Vec<u8>)>;
 /// outcome: deterministic, and the same on every replica.
 pub type Outcome = Result<Bytes, Failure>;
 
+/// Takes a large outcome as soon as it is made, and returns what stands for it in [`Applied::Now`].
+pub type Keeper<'a> = &'a mut dyn FnMut(&Committed, Rope) -> Outcome;
+
+/// Stands for an outcome that there was no memory to keep.
+pub fn no_result() -> Failure {
+    let message = "The command was executed, but its result was dropped, because too many large results were waiting. \
+                   Read the data to see its effect, and keep fewer commands with large results in flight.";
+    Failure::new(Code::NoResult, message)
+}
+
 /// The result of [`StateMachine::apply`].
 #[derive(Debug)]
 pub enum Applied {
@@ -100,6 +111,12 @@ pub trait StateMachine: Send + 'static {
 
     /// Applies `commands` (possibly none) and stores `notes`, atomically.
     fn apply(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure>;
+
+    /// [`StateMachine::apply`] for a caller that bounds the memory for outcomes. A machine whose outcomes can be much
+    /// larger than its commands passes the large ones to `keep`.
+    fn apply_keeping(&mut self, commands: &[Committed], notes: &[Note], _keep: Keeper) -> Result<Applied, Failure> {
+        self.apply(commands, notes)
+    }
 
     /// A view of the current state. Must be cheap: it must not delay applies.
     fn freeze(&mut self) -> Result<Box<dyn Frozen>, Failure>;

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize};
 
 use super::error::Failure;
+use super::limits::{ENTRY_BYTES_MAX, RESULT_BYTES_MAX};
 
 /// The smallest budget that is accepted.
 pub const BUDGET_BYTES_MIN: u64 = 96 << 20;
@@ -47,6 +48,9 @@ const HEADROOM_BYTES: usize = 96 << 20;
 const DANGER_BYTES: usize = 24 << 20;
 /// The most that a consumer leaves unread. Far below the limits at which the queues refuse requests.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+/// Half of it holds the largest result of a command.
+const RESULT_BYTES_MIN: usize = 6 * ENTRY_BYTES_MAX;
 
 /// No storage engine gets less.
 const ENGINE_BYTES_MIN: usize = 1 << 20;
@@ -138,6 +142,11 @@ pub fn unused() -> usize {
 /// The part of the budget for large responses that one consumer has yet to take.
 pub fn for_responses() -> usize {
     usable().map_or(usize::MAX, |usable| RESPONSE_BYTES_MAX.min(usable / 16))
+}
+
+/// [`RESULT_BYTES_MAX`] under the budget.
+pub fn for_results() -> usize {
+    usable().map_or(RESULT_BYTES_MAX, |usable| (usable / 4).clamp(RESULT_BYTES_MIN, RESULT_BYTES_MAX))
 }
 
 /// Whether a buffer that has grown to `bytes` should be freed instead of reused: every group has several.

@@ -1,7 +1,7 @@
-//! How the log marks a client's batch that was sent before the previous one was answered.
+//! How the log marks a batch that was sent before the previous one was answered.
 //!
-//! Replicas keep only a client's highest sequence number, so such a batch must have no effect if its predecessor was
-//! lost. Its commands carry the condition in place of a plain low-water mark:
+//! Such a batch has no effect if its predecessor was lost, so that a sender's commands keep their order. Its commands
+//! carry the condition in place of a plain low-water mark:
 //!
 //! ```text
 //! low_water := 1 (1 bit) · 0 (1 bit) · after (31 bits) · low-water mark (31 bits)
@@ -13,19 +13,21 @@ use serde::{Deserialize, Serialize};
 
 use super::command::Command;
 
-/// The cluster version from which replicas check the condition.
+/// The cluster version from which replicas check the condition for clients.
 pub const PIPELINED_VERSION: u16 = 3;
+/// The same for members.
+pub const PIPELINED_MEMBERS_VERSION: u16 = 5;
 
 const FLAG: u64 = 1 << 63;
 const BITS: u32 = 31;
 const MASK: u64 = (1 << BITS) - 1;
 
-/// The place of a batch in its client's pipeline.
+/// The place of a batch in its sender's pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pipelined {
-    /// The last sequence number of the previous batch. This one takes effect only if the client has got that far.
+    /// The last sequence number of the previous batch. This one takes effect only if the sender has got that far.
     pub after: u64,
-    /// The oldest command whose result the client still waits for.
+    /// The oldest command whose result the sender still waits for.
     pub low_water: u64,
 }
 
@@ -41,7 +43,7 @@ impl Pipelined {
         FLAG | (self.after & MASK) << BITS | (self.low_water & MASK)
     }
 
-    /// The place of a client's `command`, if it has one. Meaningful from [`PIPELINED_VERSION`] on.
+    /// The place of `command`, if it has one. Meaningful from the cluster versions above on.
     pub fn of(command: &Command) -> Option<Pipelined> {
         let sequence = command.id.sequence;
         let expand = |bits: u64| sequence.saturating_sub(sequence.wrapping_sub(bits) & MASK);

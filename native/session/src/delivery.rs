@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_base::planted::{self, Defect};
+use quorate_base::rope::Rope;
 
 use crate::observer::Observer;
 use crate::pending::{Due, Reply};
@@ -24,6 +25,14 @@ pub fn deliver(due: impl IntoIterator<Item = Due>, observer: &dyn Observer) {
     }
     if !observed.is_empty() {
         contain("The observer", || observer.completed(observed));
+    }
+}
+
+/// Delivers one large answer.
+pub fn deliver_large(ticket: u64, reply: Reply, outcome: Rope, observer: &dyn Observer) {
+    match reply {
+        Reply::Observer => contain("The observer", || observer.completed_large(ticket, outcome)),
+        Reply::Call(call) => contain("A callback", || call(Ok(outcome.join()))),
     }
 }
 

@@ -16,6 +16,7 @@ use quorate_base::limits::{
     DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX,
 };
 use quorate_base::machine::Outcome;
+use quorate_base::rope::Rope;
 use quorate_store::kv::{self, WatchSink};
 
 use self::resumable::Resumable;
@@ -162,6 +163,12 @@ impl Observer for Events {
         self.queue.push(encoded);
     }
 
+    fn completed_large(&self, ticket: u64, outcome: Rope) {
+        let mut head = Vec::new();
+        records::completion(&mut head, ticket, &Ok(Bytes::new()));
+        self.queue.push_with_tail(&head, outcome);
+    }
+
     fn leader(&self, event: &LeaderEvent) {
         let mut encoded = Vec::new();
         records::leader(&mut encoded, &leader_event(&self.server, event));
@@ -175,6 +182,7 @@ impl Observer for Events {
             StateProblem::Diverged => "diverged",
             StateProblem::OutOfService => "out-of-service",
             StateProblem::Stuck => "stuck",
+            StateProblem::LogDeleted => "log-deleted",
         };
         let mut encoded = Vec::new();
         records::problem(&mut encoded, &Edn::map().keyword("problem", name).text("message", message).end());

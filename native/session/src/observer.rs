@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::Outcome;
+use quorate_base::rope::Rope;
 
 use crate::partitions::Routes;
 
@@ -78,12 +79,19 @@ pub enum StateProblem {
     OutOfService,
     /// The host has not finished an entry or a migration for a long time.
     Stuck,
+    /// Its log was deleted while it ran, so it accepts no writes.
+    LogDeleted,
 }
 
 /// Receives a node's events. Called on engine threads, so it must not block and must not call back into the node.
 pub trait Observer: Send + Sync {
     /// Answers of submissions, by ticket, in the order in which they were decided.
     fn completed(&self, outcomes: Vec<(u64, Outcome)>);
+
+    /// One such answer that is large. It counts against the node's memory for results until it is dropped.
+    fn completed_large(&self, ticket: u64, outcome: Rope) {
+        self.completed(vec![(ticket, Ok(outcome.join()))]);
+    }
 
     /// The leader or this node's role changed.
     fn leader(&self, event: &LeaderEvent);

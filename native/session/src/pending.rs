@@ -6,7 +6,7 @@
 //! with its answer: applied, timed out, or closed.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
 use std::time::Duration;
 use std::{iter, mem, ptr};
@@ -18,6 +18,7 @@ use quorate_base::command::{BatchBuilder, CommandId};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{ENTRY_BYTES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use quorate_base::machine::Outcome;
+use quorate_base::pipelined::{PIPELINED_MEMBERS_VERSION, Pipelined};
 use quorate_base::runtime::coarse;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -242,14 +243,36 @@ impl Pending {
     /// Writes the next unsent commands to `batch`, at most `count` of them and, but for the first, `bytes` of bodies. Returns the
     /// sequence number of the first; `None` when there is none to send.
     pub fn take(&self, count: usize, bytes: usize, now: Instant, batch: &mut BatchBuilder) -> Option<u64> {
+        self.take_marked(count, bytes, now, batch, |window, _| window.base)
+    }
+
+    /// [`Pending::take`] for a member, which may have other batches in flight: these commands take effect only after
+    /// those. A client marks its batches itself.
+    pub fn take_in_order(&self, count: usize, bytes: usize, now: Instant, batch: &mut BatchBuilder) -> Option<u64> {
+        self.take_marked(count, bytes, now, batch, |window, from| {
+            let after =
+                window.last_sent_before(from).filter(|_| window.reached.cluster_version >= PIPELINED_MEMBERS_VERSION);
+            after.map_or(window.base, |after| Pipelined { after, low_water: window.base }.encode())
+        })
+    }
+
+    /// `mark` gives the `low_water` of the commands from a sequence number on.
+    fn take_marked(
+        &self,
+        count: usize,
+        bytes: usize,
+        now: Instant,
+        batch: &mut BatchBuilder,
+        mark: fn(&Window, u64) -> u64,
+    ) -> Option<u64> {
         let (node, incarnation) = self.identity()?;
         let mut window = self.window.lock();
         if window.reached.cluster_version < BASELINE {
             return None;
         }
-        let low_water = window.base;
-        let from = window.next_send.max(low_water);
+        let from = window.next_send.max(window.base);
         let fit = window.fitting(from, count, bytes);
+        let low_water = if fit.commands > 0 { mark(&window, from) } else { window.base };
         window.next_send = fit.end;
         window.untold = false;
         window.check_invariants();
@@ -319,6 +342,18 @@ impl Pending {
             }
         }
         due
+    }
+
+    /// Replaces the sequence numbers in `items` by their tickets, and drops the items of commands that were answered.
+    pub fn by_ticket<T>(&self, items: BTreeMap<u64, T>) -> BTreeMap<u64, T> {
+        if items.is_empty() {
+            return items;
+        }
+        let mut window = self.window.lock();
+        items
+            .into_iter()
+            .filter_map(|(sequence, item)| Some((self.ticket(sequence, window.slot(sequence)?), item)))
+            .collect()
     }
 
     /// Removes `sequences`, which are answered with `failure`; those answered before are skipped.

@@ -63,7 +63,7 @@ public final class QuorateException extends RuntimeException {
         SESSION_EXPIRED(":kv/session-expired"),
         /** The client's token is unknown or lacks the right. The request had no effect. */
         DENIED(":raft/denied"),
-        /** The command was applied, but its result could not be encoded or decoded. */
+        /** The command was applied, but its result could not be encoded, decoded or kept in memory. */
         NO_RESULT(":raft/no-result");
 
         private final List<String> codes;

@@ -2,11 +2,11 @@
 //! the operating system; a simulated disk can lose unsynced data. Directories and whole files are always read through
 //! the operating system, so a simulated disk keeps its current state in real files.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use crate::runtime::platform;
+use crate::runtime::platform::{self, FileIdentity};
 
 /// What direct writes are aligned to, in bytes: the largest sector of disks in use.
 pub const BLOCK_BYTES: usize = 4 << 10;
@@ -61,7 +61,7 @@ pub trait DiskFile: Send + Sync {
 
 /// A file system. Every call fails with the operating system's error.
 pub trait Disk: Send + Sync + 'static {
-    /// Opens or creates the file at `path`.
+    /// Opens the file at `path`, or creates it, accessible only to its owner.
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>>;
     /// Renames the file at `from` to `to`, replacing an existing one. Durable after [`Disk::sync_dir`].
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -72,6 +72,10 @@ pub trait Disk: Send + Sync + 'static {
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Which file is at `path`, if this disk can tell.
+    fn identity(&self, _path: &Path) -> io::Result<Option<FileIdentity>> {
+        Ok(None)
+    }
     /// The size of the file system that holds `dir`, if it has a known one.
     fn space(&self, _dir: &Path) -> io::Result<Option<DiskSpace>> {
         Ok(None)
@@ -124,7 +128,7 @@ pub struct OsDisk;
 
 impl Disk for OsDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
+        let mut options = platform::private_file();
         options.read(true).write(how != Open::Read);
         match how {
             Open::Read | Open::ReadWrite => &mut options,
@@ -151,6 +155,10 @@ impl Disk for OsDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         platform::sync_dir(dir)
+    }
+
+    fn identity(&self, path: &Path) -> io::Result<Option<FileIdentity>> {
+        platform::identity(path).map(Some)
     }
 
     /// Some network and user-space file systems report no size.

@@ -140,7 +140,6 @@ pub fn pair(
         }
         _ => {}
     }
-    std::fs::create_dir_all(&scratch).map_err(|error| Failure::io(format!("Making {}", scratch.display()), &error))?;
     let host = Arc::new(Host {
         queue: RecordQueue::new(bounds.commands),
         window: Mutex::default(),
@@ -151,10 +150,17 @@ pub fn pair(
         digest: Mutex::new(None),
         dry_run: Mutex::new(None),
     });
+    host.create_scratch()?;
     Ok((HostedMachine { host: host.clone(), index: 0, wanted: None, installing: None, changing: None }, host))
 }
 
 impl Host {
+    /// Creates the directory for files exchanged with the host, unless it exists. Fails with `Io`.
+    pub fn create_scratch(&self) -> Result<(), Failure> {
+        let failed = |error| Failure::io(format!("Making {}", self.scratch.display()), &error);
+        quorate_base::runtime::platform::create_private_dir(&self.scratch).map_err(failed)
+    }
+
     /// The next records for the host, see [`quorate_session::session::Session::poll`].
     pub fn poll(&self, out: &mut [u8], wait: Duration) -> Polled {
         self.queue.poll(out, wait)

@@ -172,6 +172,7 @@ fn open_parts(
     }
     let identity = identify(&mut data, &config, &within)?;
     let snapshots = SnapshotDir::open_on(disk, &data.snapshots_dir(0))?.keeping(config.keep_history);
+    data.make_private();
     // All of it, until `history::retention` has had a look.
     snapshots.retain((config.history_retention_ms > 0).then_some(0));
     // A partition can be recovered as empty.
@@ -180,7 +181,7 @@ fn open_parts(
     }
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, shares)?;
-    sides.reader.iter().for_each(|store| store.wait_for_space_in(&config.data_dir));
+    sides.reader.iter().for_each(|store| store.wait_for_space_in(&data.group(0)));
     let (applier, shared) = open_applier(machine, &snapshots, &identity, observer, pace, &config)?;
     if data.recovery().is_some() {
         machine_kind::check_restored(applier.books(), &config)?;

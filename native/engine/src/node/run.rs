@@ -45,7 +45,7 @@ use crate::node::machine::out_of_service;
 use crate::node::membership::departure::Departure;
 use crate::node::membership::{self, cluster_version, read_replica, removal_check, replica_registry, single_voter};
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::monitoring::{event_recorder, resources};
+use crate::node::monitoring::{deleted_log, event_recorder, resources};
 use crate::node::peers::calls::Join;
 use crate::node::peers::messages::Change;
 use crate::node::peers::{Target, ids};
@@ -93,6 +93,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
         let mut tasks = FuturesUnordered::from_iter([
             foreign::watch(&core).boxed(),
             resources::watch(&core).boxed(),
+            deleted_log::watch(&core).boxed(),
             watchdog::run(&core).boxed(),
             out_of_service::report(&core).boxed(),
             machine::initial_state::run(&core).boxed(),
@@ -185,6 +186,11 @@ async fn keep_serving(core: &Arc<Core>, parts: &Parts) {
         let begun = Instant::now();
         match serve(core, parts).await {
             Ok(()) => return,
+            // A restart would create an empty log.
+            Err(_) if deleted_log::check(core).await => {
+                stop(core).await;
+                return std::future::pending().await;
+            }
             Err(failure) => {
                 let panicked = failure.code == Code::Internal;
                 // The error of the log itself is closer to the cause than openraft's.

@@ -91,6 +91,11 @@ impl NodeService {
         let core = self.core()?;
         core.running.read().clone().ok_or_else(|| core.not_ready())
     }
+
+    /// [`NodeService::running`], unless what it stores would not survive a restart.
+    fn storing(&self) -> Result<Running, Failure> {
+        self.core()?.problems.of(Problem::LogDeleted).map_or_else(|| self.running(), Err)
+    }
 }
 
 impl Service for NodeService {
@@ -123,7 +128,8 @@ impl Service for NodeService {
     }
 
     fn call(&self, from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let (core, running, report) = (self.core(), self.running(), self.report);
+        let running = if kind == APPEND { self.storing() } else { self.running() };
+        let (core, report) = (self.core(), self.report);
         Box::pin(async move {
             if kind == APPEND && core.as_ref().is_ok_and(|core| core.health.ignores(from.node)) {
                 return Err(Failure::new(Code::Unavailable, "A quorum gets no answers from this leader in time."));
@@ -140,11 +146,11 @@ impl Service for NodeService {
     }
 
     fn append_stream(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
-        match self.running() {
+        match self.storing() {
             Ok(running) => {
                 let (core, leader) = (self.core.clone(), from.node);
                 let noted = input.take_while(move |_| {
-                    let heeding = core.upgrade().filter(|core| !core.health.ignores(leader));
+                    let heeding = core.upgrade().filter(|core| !core.health.ignores(leader) && !core.is_log_deleted());
                     std::future::ready(heeding.inspect(|core| core.diagnostics.arrivals.note()).is_some())
                 });
                 running.inbound.append_stream(from, noted.boxed())
@@ -164,7 +170,7 @@ impl Service for NodeService {
         {
             return Box::pin(rebuild::receive(core, expected, chunks));
         }
-        let (running, sender) = (self.running(), from.name.to_string());
+        let (running, sender) = (self.storing(), from.name.to_string());
         let installation = async move { running?.inbound.snapshot(from, head, chunks).await };
         Box::pin(snapshot_transfers::receive(self.core.clone(), sender, installation))
     }

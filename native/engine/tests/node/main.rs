@@ -16,6 +16,9 @@ mod cluster;
 mod cluster_versions;
 mod coordination;
 mod copies;
+#[cfg(target_os = "linux")]
+mod costly_commands;
+mod data_directory;
 mod disasters;
 mod divergence;
 mod exactly_once;

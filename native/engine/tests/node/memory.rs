@@ -345,7 +345,7 @@ fn under_an_exhausted_budget_a_walk_survives_changes_to_many_keys() {
 }
 
 #[cfg(target_os = "linux")]
-fn peak_mib() -> u64 {
+pub fn peak_mib() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     kib.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10

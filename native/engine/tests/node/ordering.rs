@@ -1,4 +1,4 @@
-//! A node's writes take effect in the order of their submission, unless something fails.
+//! A node's writes take effect in the order of their submission.
 
 use std::time::Duration;
 
@@ -87,5 +87,45 @@ fn writes_keep_their_order_when_the_leader_closes() {
         };
         tokio::join!(handover, all_write_in_order(fleet, 400, plain));
         assert_ne!(fleet.node("b").leader().unwrap(), "a");
+    });
+}
+
+#[test]
+fn writes_keep_their_order_when_connections_break() {
+    run(async |fleet| {
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        let breaks = async {
+            for round in 0..8 {
+                sleep(Duration::from_millis(60 + round)).await;
+                fleet.network.hold("b", "a");
+                sleep(Duration::from_millis(round % 8)).await;
+                fleet.network.cut("b");
+                fleet.network.heal();
+            }
+        };
+        tokio::join!(breaks, write_in_order(fleet.node("b"), 600, plain));
+    });
+}
+
+/// The leader refused a batch while it had no quorum, and accepted the next one.
+#[test]
+fn writes_keep_their_order_when_the_leader_briefly_loses_its_quorum() {
+    fleet::run(async |fleet| {
+        fleet.network.set_latency(|_| Duration::from_millis(5));
+        fleet.tune = |config| config.snapshot_commands = u64::MAX;
+        fleet.start_voters().await;
+        fleet.start_each("d").await;
+        fleet.await_members("a b c d").await;
+        for round in 0..3 {
+            fleet.lead("a").await;
+            ["b", "c"].iter().for_each(|voter| fleet.network.hold(voter, "a"));
+            fleet::until(|| fleet.a().leader().is_none()).await;
+            let returns = async {
+                sleep(Duration::from_millis(4 + round)).await;
+                fleet.network.heal();
+            };
+            tokio::join!(returns, write_in_order(fleet.node("d"), 30, plain));
+        }
     });
 }

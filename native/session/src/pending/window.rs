@@ -58,6 +58,13 @@ impl Window {
         Fit { end, commands: taken, bytes: size }
     }
 
+    /// The last unanswered command before `sequence` that was sent.
+    pub(super) fn last_sent_before(&self, sequence: u64) -> Option<u64> {
+        let mut earlier = self.slots.range(..(sequence - self.base) as usize);
+        let offset = earlier.rposition(|slot| slot.as_ref().is_some_and(|slot| slot.sent_at.is_some()))?;
+        Some(self.base + offset as u64)
+    }
+
     pub(super) fn enumerate(&self) -> impl Iterator<Item = (u64, &Slot)> {
         let base = self.base;
         self.slots.iter().enumerate().filter_map(move |(offset, slot)| Some((base + offset as u64, slot.as_ref()?)))

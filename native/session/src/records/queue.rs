@@ -1,9 +1,11 @@
 //! The queue of records from the engine to the host, which polls them.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use quorate_base::rope::Rope;
 
 use super::PREFIX_BYTES;
 use crate::session::Polled;
@@ -45,6 +47,10 @@ struct Lane {
     bytes: Vec<u8>,
     head: usize,
     records: usize,
+    /// How many records were ever taken.
+    taken: usize,
+    /// The ends of some records, by the value of `taken` at their turn. They are copied only when they are polled.
+    tails: VecDeque<(usize, Rope)>,
 }
 
 impl RecordQueue {
@@ -71,6 +77,19 @@ impl RecordQueue {
             return false;
         }
         state.main.append_with(count, write);
+        self.wake(state);
+        true
+    }
+
+    /// Like [`RecordQueue::push`], for one `record` that `tail` extends. The tail does not count in the queue's size.
+    pub fn push_with_tail(&self, record: &[u8], tail: Rope) -> bool {
+        let mut state = self.state.lock();
+        if state.closed {
+            return false;
+        }
+        let turn = state.main.taken.wrapping_add(state.main.records);
+        state.main.append_with(1, |bytes| bytes.extend_from_slice(record));
+        state.main.tails.push_back((turn, tail));
         self.wake(state);
         true
     }
@@ -215,27 +234,55 @@ impl Lane {
 
     /// Bytes of the next record.
     fn first_bytes(&self) -> usize {
-        record_bytes(&self.bytes[self.head..])
+        let tail = self.tails.front().filter(|(turn, _)| *turn == self.taken);
+        record_bytes(&self.bytes[self.head..]) + tail.map_or(0, |(_, tail)| tail.size())
     }
 
     /// Copies as many whole records as fit; returns their size in bytes.
     fn take(&mut self, out: &mut [u8]) -> usize {
-        let (bytes, records) = self.fitting(out.len());
+        let mut filled = 0;
+        loop {
+            let plain = self.tails.front().map_or(self.records, |(turn, _)| turn.wrapping_sub(self.taken));
+            let (bytes, records) = self.fitting(out.len() - filled, plain);
+            self.copy(bytes, records, &mut out[filled..]);
+            filled += bytes;
+            if records < plain || self.tails.is_empty() || self.first_bytes() > out.len() - filled {
+                break;
+            }
+            filled += self.take_with_tail(&mut out[filled..]);
+        }
+        self.reclaim();
+        filled
+    }
+
+    fn copy(&mut self, bytes: usize, records: usize, out: &mut [u8]) {
         out[..bytes].copy_from_slice(&self.bytes[self.head..self.head + bytes]);
         self.head += bytes;
         self.records -= records;
-        self.reclaim();
-        bytes
+        self.taken = self.taken.wrapping_add(records);
     }
 
-    /// Size and number of the next whole records that fit into `room` bytes.
-    fn fitting(&self, room: usize) -> (usize, usize) {
+    /// Copies the next record and its tail; returns their size in bytes.
+    fn take_with_tail(&mut self, out: &mut [u8]) -> usize {
+        let mut end = record_bytes(&self.bytes[self.head..]);
+        self.copy(end, 1, out);
+        let (_, tail) = self.tails.pop_front().unwrap_or_default();
+        tail.for_each(|piece| {
+            out[end..end + piece.len()].copy_from_slice(piece);
+            end += piece.len();
+        });
+        out[..PREFIX_BYTES].copy_from_slice(&((end - PREFIX_BYTES) as u32).to_le_bytes());
+        end
+    }
+
+    /// Size and number of the next whole records, at `most` so many, that fit into `room` bytes.
+    fn fitting(&self, room: usize, most: usize) -> (usize, usize) {
         let queued = &self.bytes[self.head..];
-        if queued.len() <= room {
+        if most == self.records && queued.len() <= room {
             return (queued.len(), self.records);
         }
         let (mut bytes, mut records) = (0, 0);
-        while records < self.records {
+        while records < most {
             let next = record_bytes(&queued[bytes..]);
             if bytes + next > room {
                 break;
@@ -295,6 +342,28 @@ mod tests {
         let mut out = Vec::new();
         completion(&mut out, ticket, &Ok(Bytes::from(vec![ticket as u8; size])));
         out
+    }
+
+    #[test]
+    fn a_record_with_a_tail_is_polled_whole_and_in_its_turn() {
+        let tail = |ticket: u8| Rope { frame: vec![ticket; 2].into(), values: vec![(1, vec![ticket; 98].into())] };
+        let expected = [answer(1, 100), answer(2, 5), answer(3, 100), answer(4, 100), answer(5, 5)].concat();
+        for room in [114, 150, 250, 1_000] {
+            let queue = RecordQueue::new(9);
+            for ticket in 1..=5 {
+                match ticket {
+                    2 | 5 => queue.push(answer(ticket.into(), 5)),
+                    _ => queue.push_with_tail(&answer(ticket.into(), 0), tail(ticket)),
+                };
+            }
+            assert_eq!(queue.poll(&mut [0; 113], NOW), Polled::NeedsBytes(114));
+            let mut out = vec![0; room];
+            let mut polled = Vec::new();
+            while let Polled::Bytes(bytes @ 1..) = queue.poll(&mut out, NOW) {
+                polled.extend_from_slice(&out[..bytes]);
+            }
+            assert_eq!(polled, expected, "{room}");
+        }
     }
 
     fn closed() -> Vec<u8> {

@@ -121,7 +121,13 @@ impl Coordinator {
             return self.finished(partition, answer).unwrap_or_else(|cause| Next::Abandon(unconfirmed(&cause.message)));
         }
         match answer {
-            Err(failure) if self.current > 0 && failure.code == Code::Timeout => Next::Restart(None),
+            Err(failure) if self.current > 0 && matches!(failure.code, Code::Timeout | Code::NoResult) => {
+                Next::Restart(None)
+            }
+            // The decision that was dropped may have been to abort.
+            Err(failure) if failure.code == Code::NoResult => {
+                Next::Abandon(Failure::new(Code::Timeout, "The transaction's result was dropped for lack of memory."))
+            }
             Err(failure) if self.current > 0 || had_no_effect(&failure) => Next::Abort(Err(failure)),
             // Whatever the verdict, there is nothing to apply, so the locks need not wait for the decider.
             Err(failure) if self.is_read_only() => Next::Abort(Err(failure)),

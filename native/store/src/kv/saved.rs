@@ -105,7 +105,7 @@ impl SavedGroup {
             return Ok(None);
         }
         let shape = Shape { owned: locked.into(), seals: Vec::new(), attempt: None };
-        std::fs::create_dir_all(dir).map_err(unusable)?;
+        quorate_base::runtime::platform::create_private_dir(dir).map_err(unusable)?;
         let create = |path: &Path| File::create_new(path).map(BufWriter::new).map_err(unusable);
         let rewound = |file: BufWriter<File>| -> io::Result<File> {
             let mut file = file.into_inner()?;

@@ -38,7 +38,7 @@ impl ScratchStore {
 
     /// Applies `commands`.
     pub fn apply(&mut self, commands: &[Committed]) -> Result<(), Failure> {
-        self.0.apply(commands, &[]).map(drop)
+        self.0.apply_keeping(commands, &[], &mut |_, _unwanted| Ok(bytes::Bytes::new())).map(drop)
     }
 
     /// Writes the payload of a snapshot.

@@ -115,6 +115,7 @@
           (= :raft/membership error)       (sentence 409 (ex-message cause))
           (= :raft/no-snapshots error)     (sentence 409 (ex-message cause))
           (= :raft/undecodable error)      (sentence 500 (ex-message cause))
+          (= :raft/no-result error)        (sentence 500 (ex-message cause))
           (= :raft/unreadable error)       (sentence 400 (ex-message cause))
           (= :queues/lost error)           (sentence 410 (ex-message cause))
           (= :raft/compacted error)        (sentence 410 (ex-message cause))

@@ -183,6 +183,7 @@
 (def ^:const code-moved 20)
 (def ^:const code-busy 21)
 (def ^:const code-no-space 22)
+(def ^:const code-no-result 23)
 
 (def error-keywords
   "The `:error` of each code."
@@ -205,4 +206,5 @@
    code-no-number :data/no-number
    code-cross-partition :raft/cross-partition
    code-denied :raft/denied
-   code-no-space :raft/no-space})
+   code-no-space :raft/no-space
+   code-no-result :raft/no-result})

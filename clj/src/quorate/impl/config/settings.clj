@@ -291,8 +291,8 @@
     :doc "A [leader watch](clojure.md#leadership) registered at startup"}
    {:key :error-fn, :in #{:node :group :client}, :type :function
     :doc "`(fn [{:keys [where error message instant]}])`, called when a callback throws, [watches](keys.md#watch)
-          lose contact with the cluster, a snapshot or migration fails, or this server diverges, gets stuck or goes
-          out of service"}
+          lose contact with the cluster, a snapshot or migration fails, or this server diverges, gets stuck, loses its
+          log or goes out of service"}
    {:key :listener-backlog-bytes, :in #{:node :group :client}, :inherited? true, :type :bytes
     :default-text "shared by the process"
     :doc "A fixed bound on the data that waits for each [slow listener](keys.md#slow-listeners)"}

@@ -2,7 +2,8 @@
   "What differs between operating systems."
   (:import (java.io File IOException)
            (java.nio.channels FileChannel)
-           (java.nio.file CopyOption Files OpenOption StandardCopyOption StandardOpenOption)))
+           (java.nio.file CopyOption Files OpenOption StandardCopyOption StandardOpenOption)
+           (java.nio.file.attribute FileAttribute PosixFilePermissions)))
 
 (set! *warn-on-reflection* true)
 
@@ -10,6 +11,14 @@
   "Whether this JVM runs on Windows."
   []
   (.startsWith (System/getProperty "os.name" "") "Windows"))
+
+(defn create-private-directory!
+  "Creates `dir`, accessible only to its owner, unless it exists. Missing ancestors get the usual mode. Throws
+  IOException."
+  [^File dir]
+  (let [private (PosixFilePermissions/asFileAttribute (PosixFilePermissions/fromString "rwx------"))]
+    (some-> (.getParentFile dir) .mkdirs)
+    (Files/createDirectories (.toPath dir) (into-array FileAttribute (when-not (windows?) [private])))))
 
 (defn force!
   "Forces `file`, or the entries of a directory, to the disk. Throws IOException.

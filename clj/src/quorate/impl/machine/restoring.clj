@@ -5,9 +5,7 @@
   (:require [clojure.java.io :as io]
             [clojure.tools.logging :as log]
             [quorate.impl.machine.platform :as platform])
-  (:import (java.io File)
-           (java.nio.file Files)
-           (java.nio.file.attribute FileAttribute PosixFilePermissions)))
+  (:import (java.io File)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -20,12 +18,10 @@
 (defn- create!
   "Like the engine, it makes the directories of a node and of its groups private, but not their ancestors."
   [^File dir]
-  (let [private    (PosixFilePermissions/asFileAttribute (PosixFilePermissions/fromString "rwx------"))
-        attributes (into-array FileAttribute (when-not (platform/windows?) [private]))
-        parent     (.getParentFile dir)]
-    (when-not (.exists dir)
-      (if (.startsWith (.getName dir) "group-") (create! parent) (.mkdirs parent))
-      (Files/createDirectory (.toPath dir) attributes))))
+  (when-not (.exists dir)
+    (when (.startsWith (.getName dir) "group-")
+      (create! (.getParentFile dir)))
+    (platform/create-private-directory! dir)))
 
 (defn- marker-of ^File [dir]
   (io/file dir "restoring"))

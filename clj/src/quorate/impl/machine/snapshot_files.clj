@@ -117,7 +117,7 @@
 (defn- replace-record! [^File directory entries]
   (let [file   (record-file directory)
         beside (io/file directory "complete.new")]
-    (.mkdirs directory)
+    (platform/create-private-directory! directory)
     (codec/write-file! entries beside)
     (Files/move (.toPath beside) (.toPath file)
                 (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE StandardCopyOption/REPLACE_EXISTING]))
@@ -143,7 +143,7 @@
 (defn state-file
   "The File for a README-style `:snapshot-write` at `index`; creates its directory."
   ^File [^File directory index]
-  (.mkdirs directory)
+  (platform/create-private-directory! directory)
   (io/file directory (str index ".snapshot")))
 
 (defn- index-of

@@ -128,7 +128,8 @@
     (log-queue/later (log/warn stack (str "The state machine of " name " is here:")))))
 
 (defn- problem!
-  "Tells `:error-fn` that this server has `:diverged`, or is `:stuck` or `:out-of-service`. The engine has logged it."
+  "Tells `:error-fn` that this server has `:diverged`, is `:stuck` or `:out-of-service`, or had its `:log-deleted`. The
+  engine has logged it."
   [rt {:keys [problem message]}]
   (loading/doubt! rt)
   (queries/problem! rt)

@@ -4,7 +4,7 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::net::SocketAddr;
 pub use std::os::unix::fs::FileExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::time::Duration;
 
@@ -68,7 +68,23 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
 
 /// Creates a file that only its owner can read, or truncates an existing one.
 pub fn create_private_file(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+    private_file().write(true).create(true).truncate(true).open(path)
+}
+
+/// Options under which a new file is accessible only to its owner.
+pub fn private_file() -> OpenOptions {
+    let mut options = File::options();
+    options.mode(0o600);
+    options
+}
+
+/// Takes all rights to the file or directory at `path` from everyone but its owner.
+pub fn make_private(path: &Path) -> io::Result<()> {
+    const OTHERS: u32 = 0o077;
+    match path.metadata()?.mode() {
+        mode if mode & OTHERS == 0 => Ok(()),
+        mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHERS)),
+    }
 }
 
 /// Opens an existing file in order to sync it.

@@ -111,6 +111,14 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
     File::create(path)
 }
 
+pub fn private_file() -> fs::OpenOptions {
+    File::options()
+}
+
+pub fn make_private(_path: &Path) -> io::Result<()> {
+    Ok(())
+}
+
 /// `FlushFileBuffers` needs write access.
 pub fn open_to_sync(path: &Path) -> io::Result<File> {
     File::options().write(true).open(path)

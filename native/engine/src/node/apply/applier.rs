@@ -4,6 +4,7 @@
 //! together with the bookkeeping, and answers the callers on this node. When the machine fails (because of a full disk, for
 //! example), the thread reports it and reopens the machine or retries; consensus continues meanwhile.
 
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,15 +15,17 @@ use quorate_base::command::{CommandId, UNNUMBERED};
 use quorate_base::dedup::Verdict;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::REUSED_ITEMS_MAX;
-use quorate_base::machine::{Applied as Answer, Committed, Outcome, StateMachine};
+use quorate_base::machine::{Applied as Answer, Committed, Note, Outcome, StateMachine};
 use quorate_base::planted::{self, Defect};
+use quorate_base::rope::Rope;
 use quorate_base::runtime::delays::Stage;
 use quorate_base::runtime::worker::Worker;
 use quorate_raft::raft_types::{Entry, SnapshotMeta, StoredMembership};
 use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir};
-use quorate_session::delivery::{contain, deliver};
+use quorate_session::delivery::{contain, deliver, deliver_large};
 use quorate_session::pending::{Due, Needs};
 
+use self::large_outcomes::{LargeOutcomes, Untaken};
 use self::revival::Revival;
 use self::round::Round;
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work};
@@ -53,6 +56,7 @@ pub struct Applier {
     clock: BatchClock,
     /// Empty; its memory serves one round after the other.
     commands: Vec<Committed>,
+    untaken: Untaken,
     /// How long the earlier rounds of the same backlog took. The watchdog judges their sum, or it would not notice a
     /// machine that is slow for each entry.
     backlog_time: Option<Duration>,
@@ -92,6 +96,7 @@ impl Applier {
             failures: 0,
             clock,
             commands,
+            untaken: Untaken::default(),
             backlog_time,
             initial_state: InitialState::Present,
             cluster_version: 0,
@@ -264,6 +269,10 @@ impl Applier {
                     let numbered = !self.books.is_unnumbered(&command);
                     let local = numbered && self.is_local(&command.id);
                     let verdict = self.books.admit(&command);
+                    if verdict == Verdict::Stale && local && self.books.is_early(&command) {
+                        round.has_early = true;
+                        return;
+                    }
                     if numbered && command.id.is_client() {
                         round.note_client(&command, verdict, &self.books);
                     }
@@ -308,7 +317,7 @@ impl Applier {
         };
         let answer = loop {
             let applied =
-                self.persistently("applying committed commands", |this| this.machine.apply(&round.commands, &notes));
+                self.persistently("applying committed commands", |this| this.call_machine(&mut round, &notes));
             match applied.await {
                 None => return false,
                 Some(Answer::Full) if self.shared.queue.is_closed() => return false,
@@ -324,15 +333,23 @@ impl Applier {
             self.shared.renewals.applied(&round.commands, outcomes);
         }
         let results = round.client_results(&answer);
-        let due = self.resolve(&round, answer);
+        let (due, large) = self.resolve(&mut round, answer);
         self.publish();
         self.shared.clients.fill(results);
-        self.answer(due);
+        self.answer(due, large);
         if round.commands.capacity() <= REUSED_ITEMS_MAX {
             self.commands = round.commands;
             self.commands.clear();
         }
         true
+    }
+
+    fn call_machine(&mut self, round: &mut Round, notes: &[Note]) -> Result<Answer, Failure> {
+        let mut large = LargeOutcomes::new(&self.books, &self.shared.clients, &self.untaken);
+        let answer =
+            self.machine.apply_keeping(&round.commands, notes, &mut |command, one| large.keep(command, one))?;
+        round.large = large.into_local();
+        Ok(answer)
     }
 
     /// A snapshot for a starting core would wait behind the entries that have no room, and so would the last resort
@@ -372,10 +389,23 @@ impl Applier {
     }
 
     /// Answers in groups: the commands that one group's callbacks submit are sent while the next group is answered.
-    fn answer(&self, due: Vec<Due>) {
+    /// `large` has the real outcomes of some, by ticket.
+    fn answer(&self, due: Vec<Due>, mut large: BTreeMap<u64, Rope>) {
+        let observer = self.shared.observer.as_ref();
         let mut due = due.into_iter();
         while due.len() > 0 {
-            self.shared.pending.gather(|| deliver(due.by_ref().take(ANSWERS_AT_ONCE), self.shared.observer.as_ref()));
+            let group = due.by_ref().take(ANSWERS_AT_ONCE);
+            self.shared.pending.gather(|| {
+                if large.is_empty() {
+                    return deliver(group, observer);
+                }
+                for (ticket, reply, outcome) in group {
+                    match large.remove(&ticket) {
+                        Some(outcome) => deliver_large(ticket, reply, outcome, observer),
+                        None => deliver([(ticket, reply, outcome)], observer),
+                    }
+                }
+            });
         }
     }
 
@@ -393,8 +423,10 @@ impl Applier {
         self.shared.kept.keep(&users.iter().filter_map(low).collect(), numbered.map(decided).chain(repeated));
     }
 
-    fn resolve(&self, round: &Round, answer: Answer) -> Vec<Due> {
+    /// The answers for this node's callers, and the large outcomes among them by ticket.
+    fn resolve(&self, round: &mut Round, answer: Answer) -> (Vec<Due>, BTreeMap<u64, Rope>) {
         let pending = &self.shared.pending;
+        let large = pending.by_ticket(std::mem::take(&mut round.large));
         let mut due = match answer {
             Answer::Now(outcomes) => {
                 let local = round.commands.iter().zip(outcomes).filter(|(command, _)| command.local);
@@ -406,6 +438,9 @@ impl Applier {
                 Vec::new()
             }
         };
+        if round.has_early {
+            pending.rewind(0);
+        }
         if !round.stale.is_empty() {
             let astray =
                 self.books.placed.map.is_some() && pending.identity().is_some_and(|(me, _)| self.books.is_member(me));
@@ -413,7 +448,7 @@ impl Applier {
                 pending.discard(round.stale.iter().copied(), &if astray { other_layout() } else { no_member() }),
             );
         }
-        due
+        (due, large)
     }
 
     async fn install(&mut self, snapshot: &OpenSnapshot) {
@@ -575,6 +610,7 @@ fn no_member() -> Failure {
 }
 
 mod backlog;
+mod large_outcomes;
 mod revival;
 mod round;
 #[cfg(test)]

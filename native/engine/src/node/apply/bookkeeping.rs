@@ -8,7 +8,7 @@ use quorate_base::command::{Command, UNNUMBERED, UNNUMBERED_VERSION};
 use quorate_base::dedup::{SessionTable, Verdict, Window};
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::{Note, Notes, VersionChange};
-use quorate_base::pipelined::{PIPELINED_VERSION, Pipelined};
+use quorate_base::pipelined::{PIPELINED_MEMBERS_VERSION, PIPELINED_VERSION, Pipelined};
 use quorate_base::planted::{self, Defect};
 use quorate_base::registrations::Registrations;
 use quorate_raft::raft_types::encoding::{Encoded, Encoding};
@@ -218,11 +218,10 @@ impl Books {
         if self.is_unnumbered(command) {
             return self.admit_renewal(command);
         }
+        if self.is_early(command) && !planted::is(Defect::PipelineIgnoresGap) {
+            return Verdict::Stale;
+        }
         if command.id.is_client() {
-            let is_early = |place: Pipelined| !self.clients.has_reached(command.id.node, place.after);
-            if self.pipelined(command).is_some_and(is_early) && !planted::is(Defect::PipelineIgnoresGap) {
-                return Verdict::Stale;
-            }
             let verdict = self.clients.admit(command);
             self.applied.index += u64::from(verdict == Verdict::New);
             return verdict;
@@ -244,12 +243,13 @@ impl Books {
             }
             return Verdict::Repeated;
         }
+        let low_water = self.pipelined(command).map_or(command.low_water, |place| place.low_water);
         if !(self.is_member(node) || self.placed.users.ids.contains(&node)) || self.placed.is_misrouted(&command.body) {
-            let verdict = self.sessions.refuse(&command.id, command.low_water);
+            let verdict = self.sessions.refuse(&command.id, low_water);
             self.touch(command.id.node);
             return verdict;
         }
-        let mut verdict = self.sessions.admit(&command.id, command.low_water);
+        let mut verdict = self.sessions.admit(&command.id, low_water);
         let again =
             planted::is(Defect::RetryAppliedTwice) || planted::is(Defect::ExecutedTwice) && !self.is_member(node);
         if again && verdict == Verdict::Repeated {
@@ -262,9 +262,18 @@ impl Books {
         verdict
     }
 
-    /// The place of `command` in its client's pipeline, unless its batch begins with the oldest unanswered command.
+    /// The place of `command` in its sender's pipeline, unless its batch begins with the oldest unanswered command.
     pub fn pipelined(&self, command: &Command) -> Option<Pipelined> {
-        Pipelined::of(command).filter(|_| command.id.is_client() && self.cluster_version >= PIPELINED_VERSION)
+        let since = if command.id.is_client() { PIPELINED_VERSION } else { PIPELINED_MEMBERS_VERSION };
+        Pipelined::of(command).filter(|_| self.cluster_version >= since && command.id.node != CONTROL_NODE)
+    }
+
+    /// Whether `command` has overtaken an earlier one of its sender. It then has no effect, and must be sent again.
+    pub fn is_early(&self, command: &Command) -> bool {
+        self.pipelined(command).is_some_and(|place| match command.id.is_client() {
+            true => !self.clients.has_reached(command.id.node, place.after),
+            false => !self.sessions.has_reached(&command.id, place.after),
+        })
     }
 
     /// Whether `command` is a renewal that no submission window knows about.
@@ -480,6 +489,22 @@ mod tests {
             assert_eq!(admit(node + 1, incarnation, UNNUMBERED), Verdict::Stale);
             assert_eq!(admit(node, incarnation - 1, UNNUMBERED), Verdict::Stale);
         }
+    }
+
+    #[test]
+    fn a_member_s_command_has_no_effect_before_the_one_that_it_follows() {
+        let mut books = Books::default();
+        books.raise(PIPELINED_MEMBERS_VERSION).unwrap();
+        books.enter_membership(log_id(1), members(&[1]));
+        let behind =
+            |after, sequence| Command { low_water: Pipelined { after, low_water: 1 }.encode(), ..command(1, sequence) };
+        assert_eq!(books.admit(&behind(1, 2)), Verdict::Stale, "the first was lost");
+        assert_eq!(books.admit(&command(1, 1)), Verdict::New);
+        assert_eq!(books.admit(&behind(2, 4)), Verdict::Stale);
+        assert_eq!(books.admit(&behind(1, 2)), Verdict::New, "it may be sent again");
+        assert_eq!(books.admit(&behind(2, 4)), Verdict::New, "the third was never sent");
+        assert_eq!(books.admit(&behind(1, 2)), Verdict::Repeated);
+        assert_eq!(books.sessions.window(1).unwrap().low, 1);
     }
 
     #[test]

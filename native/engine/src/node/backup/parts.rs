@@ -70,10 +70,10 @@ impl Frozen for Saved {
     }
 }
 
-/// The present state of `group`: its snapshot, or a view of a store that has no space for one. Fails as a snapshot
+/// The present state of `group`: its snapshot, or a view if it cannot write one. Fails as a snapshot
 /// does.
 pub async fn take(group: &Core) -> Result<Part, Failure> {
-    if group.is_store() && snapshot_export::lacks_space(group).await? {
+    if snapshot_export::must_stream(group).await? {
         let FrozenState { meta, index, notes, view } = freezing::begin(&group.applier).view().await?;
         return Ok(Part { head: Head { meta, index, notes }, state: view });
     }

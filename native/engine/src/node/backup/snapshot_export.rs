@@ -56,7 +56,7 @@ pub async fn step(exports: &Exports, group: Result<Arc<Core>, Failure>, id: u64,
         Step::Write => {
             let group = group?;
             let view = exports.take_view(id, group.identity.read().run)?;
-            if lacks_space(&group).await? {
+            if must_stream(&group).await? {
                 let View { head, state, .. } = *view;
                 keep_piped(exports, id, move |mut pipe| state.write_to(&mut pipe))?;
                 return encode(&head);
@@ -113,9 +113,16 @@ async fn write(group: Arc<Core>, view: View) -> Result<OpenSnapshot, Failure> {
     Ok(snapshot)
 }
 
-/// Whether the files of a backup would make this server short of space. It then streams from its stores instead,
-/// which keeps their frozen views for as long as the receiver takes.
-pub async fn lacks_space(core: &Core) -> Result<bool, Failure> {
+/// Whether this server's directory is gone, or the files of a store's backup would make it short of space. It then
+/// streams its state instead, which keeps a frozen view for as long as the receiver takes.
+pub async fn must_stream(core: &Core) -> Result<bool, Failure> {
+    if core.is_log_deleted() {
+        let host = core.host.clone();
+        return blocking(move || host.map_or(Ok(()), |host| host.create_scratch())).await.map(|()| true);
+    }
+    if !core.is_store() {
+        return Ok(false);
+    }
     let bytes = match core.space.assessment() {
         // The snapshots of all groups, and the file that joins them.
         Some(latest) if core.links().is_some() || core.config.is_partition() => 2 * latest.sample.data_bytes,

@@ -13,11 +13,10 @@ use tokio::time::timeout;
 use super::context::Gateway;
 use crate::node::core::Core;
 use crate::node::reads::tokens;
-use crate::node::topology::foreign;
 
 /// The tokens that apply to requests received before this call. Fails as [`fresh`].
 pub async fn current(core: &Core) -> Result<Arc<Tokens>, Failure> {
-    foreign::refusal(core).map_or(Ok(()), |refusal| Err(unconfirmed(&refusal)))?;
+    core.write_refusal().map_or(Ok(()), |refusal| Err(unconfirmed(&refusal)))?;
     if let Some(tokens) = core.clients.lease.current() {
         return Ok(tokens);
     }
@@ -31,7 +30,7 @@ pub async fn fresh(core: &Core) -> Result<Arc<Tokens>, Failure> {
     // With a leader, the round in progress and the next may both succeed, however slowly.
     let rounds = if core.leadership.borrow().leader.is_some() { 2 } else { 1 };
     let tokens = confirmed(core, rounds, |latest| latest.round > before).await;
-    foreign::refusal(core).map_or(tokens, |refusal| Err(unconfirmed(&refusal)))
+    core.write_refusal().map_or(tokens, |refusal| Err(unconfirmed(&refusal)))
 }
 
 async fn confirmed(core: &Core, rounds: u32, valid: impl Fn(&Confirmation) -> bool) -> Result<Arc<Tokens>, Failure> {
@@ -54,7 +53,7 @@ fn unconfirmed(problem: &Failure) -> Failure {
 pub async fn catch_up(gateway: &Gateway, group: &Arc<Core>) -> Result<(), Failure> {
     let group = group.clone();
     let work = async move {
-        foreign::refusal(&group).map_or(Ok(()), Err)?;
+        group.write_refusal().map_or(Ok(()), Err)?;
         timeout(tokens::patience(&group), tokens::catch_up(&group)).await.map_err(|_| group.read_timeout())?
     };
     gateway.on_core(work.boxed()).await.map_err(|failure| Failure::new(Code::Unavailable, failure.message))

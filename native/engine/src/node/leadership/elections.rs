@@ -161,7 +161,11 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
 /// How much later than the others this node stands, in election timeouts.
 fn delay(core: &Core) -> f64 {
     let server = core.parent.upgrade();
-    if core.health.is_unfit() || core.problems.has(Problem::Slow) || core.applier.service.is_out() {
+    if core.health.is_unfit()
+        || core.problems.has(Problem::Slow)
+        || core.applier.service.is_out()
+        || core.is_log_deleted()
+    {
         UNFIT_DELAY
     } else if server.as_deref().unwrap_or(core).health.has_slow_links() {
         SLOW_LINKS_DELAY

@@ -56,7 +56,8 @@ pub fn grade(core: &Core) -> Result<Grade, Failure> {
         return Err(Failure::new(Code::Unavailable, format!("{} is closing.", core.config.name)));
     }
     core.raft()?;
-    let has_problem = core.problems.has(Problem::Machine) || core.problems.has(Problem::Diverged);
+    let has_problem =
+        [Problem::Machine, Problem::Diverged, Problem::LogDeleted].into_iter().any(|part| core.problems.has(part));
     let ceiling = if has_problem || core.applier.service.is_out() || is_host_stuck(core) {
         Grade::Impaired
     } else if core.health.probation().is_some() {

@@ -118,7 +118,7 @@ fn reason_to_leave(core: &Core, raft: &RaftNode) -> Option<Reason> {
         return Some(Reason::Unfit);
     }
     led_term(raft)?;
-    if core.applier.service.is_out() {
+    if core.applier.service.is_out() || core.is_log_deleted() {
         return Some(Reason::OutOfService);
     }
     fitness::is_host_stuck(core).then_some(Reason::StuckHost)

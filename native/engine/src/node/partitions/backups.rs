@@ -86,7 +86,7 @@ async fn stream_undivided(core: &Core, deadline: Instant) -> Outcome {
     if !names.is_empty() {
         return stream_with_groups(core, names, groups).await;
     }
-    if !core.is_store() || !snapshot_export::lacks_space(core).await? {
+    if !snapshot_export::must_stream(core).await? {
         return Ok(Bytes::new());
     }
     let FrozenState { meta, index, notes, view } = freezing::begin(&core.applier).view().await?;
@@ -154,7 +154,7 @@ async fn save(core: &Arc<Core>, deadline: Instant, stream: Option<&Stream>) -> O
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
     let mut job = Job { core, deadline, counter: core.snapshots.backup.begin("backup", 0), stream: None };
     let mut saved = None;
-    if stream.is_none() || !snapshot_export::lacks_space(core).await? {
+    if stream.is_none() || !snapshot_export::must_stream(core).await? {
         saved = match job.at_one_moment().await {
             // The other servers may have far more data than this one.
             Err(failure) if failure.code == Code::Io && stream.is_some() => None,

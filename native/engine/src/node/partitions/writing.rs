@@ -109,7 +109,7 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
     loop {
         // Commands that found no leader were never sent, and their callers learn that.
         let leader = calls::leader(link).await;
-        if let Some(failure) = foreign::refusal(core) {
+        if let Some(failure) = core.write_refusal() {
             delivery::deliver(link.pending.refuse_unsent(&failure), core.observer.as_ref());
         }
         let current = core.map().and_then(|map| map.partition(link.number)?.cluster);

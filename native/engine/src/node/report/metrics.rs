@@ -178,7 +178,12 @@ fn disk(core: &Core, out: &mut String) {
 fn native_memory(out: &mut String) {
     // Only the JVM's library measures it.
     if let bytes @ 1.. = memory::allocated() {
-        gauge(out, "quorate_native_memory_bytes", "Memory that the engine uses in this process.", bytes as f64);
+        gauge(
+            out,
+            "quorate_native_memory_bytes",
+            "Memory that the engine has allocated in this process, including 21 MiB that sled never touches.",
+            bytes as f64,
+        );
     }
     if let Some(bytes) = memory::budget().map(|budget| budget + memory::borrowed()) {
         gauge(out, "quorate_native_memory_budget_bytes", "The engine's memory budget in this process.", bytes as f64);

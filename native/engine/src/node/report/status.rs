@@ -28,7 +28,7 @@ use crate::node::monitoring::state::problems::Problem;
 use crate::node::monitoring::{resources, snapshot_transfers};
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
-use crate::node::topology::{foreign, zones};
+use crate::node::topology::zones;
 
 /// How many client connections the status lists.
 const CONNECTIONS_LISTED: usize = 100;
@@ -99,7 +99,7 @@ pub fn status(core: &Core) -> Status {
         last_problems: core.problems.past(),
         waiting_for,
         foreign_peers: foreign_peers(core),
-        writes_refused: foreign::refusal(core).map(|failure| failure.message),
+        writes_refused: core.write_refusal().map(|failure| failure.message),
         agreed_index: core.applier.divergence.agreed(identity.node),
         diverged: core.applier.divergence.diverged(),
         election: election.map(|(cause, term, at)| Election { cause, term, age: at.elapsed() }),

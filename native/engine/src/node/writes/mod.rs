@@ -1,9 +1,10 @@
 //! Takes commands from submission to the leader's log, and keeps sessions and the replicated clock going.
 //!
 //! Invariants:
-//! - **A node's commands reach the log in submission order unless something fails.** After a change of leader or a
-//!   refusal, it keeps one batch in flight until one commits (`send_order`). Replicas do not enforce the order: that
-//!   would change the effect of existing commands.
+//! - **A node's commands take effect in submission order.** From cluster version 5 on, a batch names the command before
+//!   it, and has no effect without that (`quorate_base::pipelined`). To make that rare, a node keeps one batch in
+//!   flight after a change of leader or a refusal, until one commits (`send_order`).
+//! - **The effects of a store's log entry fit into memory**: the leader spreads costly commands (`spreading`).
 //! - **Nothing expires early**: a tick counts the time between the leader's stamps, at most one second, and only in its
 //!   own term. A TTL starts at its own batch's stamp, so stamps must follow log order: only the proposer makes them
 //!   (`ticker`). Sessions, and deadlines from before cluster version 3, get an extra second. No session expires in the
@@ -23,5 +24,6 @@ pub mod keepalive;
 pub mod proposer;
 pub mod renewals;
 mod send_order;
+mod spreading;
 pub mod state;
 pub mod ticker;

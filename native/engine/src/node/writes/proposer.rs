@@ -4,14 +4,16 @@
 //! flight is sent at once. Commands that may have been lost are sent again, and replicas drop duplicates. [`SendOrder`]
 //! keeps later ones from overtaking them.
 
+use std::fmt::Display;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::impls::ProgressResponder;
-use quorate_base::command::BatchBuilder;
+use openraft::raft::WriteOption;
+use quorate_base::command::{Batch, BatchBuilder};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use quorate_base::runtime::chance::{random_u64, wall_ms};
@@ -28,6 +30,7 @@ use crate::node::peers::calls::Forward;
 use crate::node::peers::{Call, Raw, Target, ask_via};
 use crate::node::topology::foreign;
 use crate::node::writes::send_order::{SendOrder, Sent};
+use crate::node::writes::spreading;
 use crate::node::writes::state::forwarded::ForwardQueue;
 use crate::node::writes::ticker::Ticker;
 
@@ -118,7 +121,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
 
 impl Proposer {
     async fn send(&mut self, view: &View) {
-        if let Some(failure) = foreign::refusal(&self.core) {
+        if let Some(failure) = self.core.write_refusal() {
             self.core.forwarded.refuse_all(&failure);
             self.core.clients.relayed.refuse_all(&failure);
             return self.core.refuse_unsent(&failure);
@@ -157,26 +160,31 @@ impl Proposer {
                 Err(failure) => return self.flights.push(Box::pin(ready(conclude(Err(failure), own, replies)))),
             };
             self.pace.gone(&batch);
-            let batch = match stamp {
-                Some(stamp_ms) => batch.finish_stamped(wall_ms(), self.next_seed(), stamp_ms),
-                None => batch.finish(wall_ms(), self.next_seed()),
-            };
+            let batch = self.finish(batch, stamp);
             let timer = self.core.diagnostics.commit_latency.start();
-            let (responder, answer) = ProgressResponder::complete_only();
-            let accepted = self.raft.write(batch).responder(responder).await;
+            let store = self.core.reader.as_ref();
+            let parts = store.map_or(Ok(Vec::new()), |store| spreading::parts(&batch, |body| store.footprint(body)));
+            let committed = match parts {
+                Ok(parts) if parts.is_empty() => write(&self.raft, batch).await.left_future(),
+                Ok(parts) => {
+                    let parts = parts.into_iter().map(|part| self.finish(part, stamp)).collect();
+                    write_all(&self.raft, parts).await.right_future()
+                }
+                Err(failure) => return self.flights.push(Box::pin(ready(conclude(Err(failure), own, replies)))),
+            };
             self.flights.push(Box::pin(async move {
-                let outcome = match accepted {
-                    // tokio's cooperative budget starves receivers when very many are ready at once.
-                    Ok(_) => match tokio::task::unconstrained(answer).await {
-                        Ok(Ok(_)) => Ok(()),
-                        Ok(Err(_)) => Err(Failure::not_leader()),
-                        Err(_) => Err(Failure::new(Code::Unavailable, "The proposal was dropped.")),
-                    },
-                    Err(error) => Err(Failure::new(Code::Unavailable, format!("The consensus core stopped: {error}"))),
-                };
+                // tokio's cooperative budget starves receivers when very many are ready at once.
+                let outcome = tokio::task::unconstrained(committed).await;
                 drop(charge);
                 conclude(outcome.map(|()| timer.stop()), own, replies)
             }));
+        }
+    }
+
+    fn finish(&mut self, batch: BatchBuilder, stamp: Option<u64>) -> Batch {
+        match stamp {
+            Some(stamp_ms) => batch.finish_stamped(wall_ms(), self.next_seed(), stamp_ms),
+            None => batch.finish(wall_ms(), self.next_seed()),
         }
     }
 
@@ -196,7 +204,7 @@ impl Proposer {
             match source {
                 Source::Own if sends_own && batch.body_bytes() < BATCH_BYTES_MAX => {
                     let (count, bytes) = (BATCH_COMMANDS_MAX - batch.len(), BATCH_BYTES_MAX - batch.body_bytes());
-                    let first = self.core.pending.take(count, bytes, Instant::now(), &mut batch);
+                    let first = self.core.pending.take_in_order(count, bytes, Instant::now(), &mut batch);
                     own = first.map(|first| self.order.sent(first));
                 }
                 Source::Members if leads => add_queued(&self.core.forwarded, &mut batch, &mut replies),
@@ -249,6 +257,33 @@ impl Proposer {
         self.seed ^= self.seed << 17;
         self.seed
     }
+}
+
+/// Hands `batch` to the consensus core. The result waits for its commit.
+async fn write(raft: &RaftNode, batch: Batch) -> impl Future<Output = Result<(), Failure>> + use<> {
+    let (responder, answer) = ProgressResponder::complete_only();
+    let accepted = raft.write(batch).responder(responder).await;
+    async move {
+        accepted.map_err(core_stopped)?;
+        let answer = answer.await.map_err(|_| Failure::new(Code::Unavailable, "The proposal was dropped."))?;
+        answer.map(drop).map_err(|_| Failure::not_leader())
+    }
+}
+
+/// [`write`] in one step, so that the log never has one of the `batches` without those before it.
+async fn write_all(raft: &RaftNode, batches: Vec<Batch>) -> impl Future<Output = Result<(), Failure>> + use<> {
+    let accepted = raft.client_write_many(batches, WriteOption::default()).await;
+    async move {
+        let mut answers = accepted.map_err(core_stopped)?;
+        while let Some(answer) = answers.next().await {
+            answer.map_err(core_stopped)?.map_err(|_| Failure::not_leader())?;
+        }
+        Ok(())
+    }
+}
+
+fn core_stopped(error: impl Display) -> Failure {
+    Failure::new(Code::Unavailable, format!("The consensus core stopped: {error}"))
 }
 
 /// Adds the commands in `queue` as far as they fit.

@@ -18,7 +18,6 @@ use tokio::time::timeout;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;
 use crate::node::peers::{Call, Kind, Target};
-use crate::node::topology::foreign;
 
 /// The process that a session belongs to.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -75,7 +74,7 @@ pub async fn renew(core: &Core, owner: Owner, ttl_ms: u64) -> Result<u64, Failur
 
 /// Fails unless this node may send unnumbered renewals.
 pub fn check(core: &Core) -> Result<(), Failure> {
-    foreign::refusal(core).map_or(Ok(()), Err)
+    core.write_refusal().map_or(Ok(()), Err)
 }
 
 /// Passes `renewal` to the leader at `address`, on the connection that carries no data.

@@ -104,6 +104,9 @@ impl FileSystem for OnDisk {
             Some(Err(error)) if is_not_direct(&error) => None,
             file => file.transpose()?.map(Direct::new),
         };
+        if open.seq.is_some() {
+            *self.seen.active.lock() = self.disk.identity(&open.path)?.map(|identity| (open.path.clone(), identity));
+        }
         Ok(Cursor { len: open.file.len()?, direct, open, at: 0 })
     }
 }

@@ -1,6 +1,7 @@
 //! Opening and closing a log store.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -129,6 +130,20 @@ impl LogStore {
     /// cause and reopen the directory.
     pub fn health(&self) -> Option<Failure> {
         self.inner.shared.state.lock().failure.clone()
+    }
+
+    /// Whether the file that this open log writes to is no longer at its path, so that a restart would not find it.
+    /// Blocks.
+    pub fn is_deleted(&self) -> bool {
+        let active = || self.inner.seen.active.lock().clone();
+        let Some((path, identity)) = active() else { return false };
+        let is_gone = match self.inner.disk.identity(&path) {
+            Ok(found) => found != Some(identity),
+            // A disk that fails otherwise fails the next write too.
+            Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+        };
+        // The log may have moved on meanwhile, and released that file.
+        is_gone && active() == Some((path, identity)) && !self.inner.shared.state.lock().closing
     }
 
     /// Changes [`LogOptions::cache_bytes`].

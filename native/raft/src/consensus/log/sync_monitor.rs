@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use quorate_base::error::Failure;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::histogram::Histogram;
+use quorate_base::runtime::platform::FileIdentity;
 
 /// How many syncs count as recent.
 const RECENT_SYNCS: usize = 15;
@@ -43,6 +45,8 @@ pub(super) struct SyncMonitor {
     latest_us: Mutex<VecDeque<u64>>,
     failure: Mutex<Option<Failure>>,
     pub latency: Histogram,
+    /// The file that was opened for batches last, if the disk can identify it. It is never purged or reused.
+    pub active: Mutex<Option<(PathBuf, FileIdentity)>>,
 }
 
 impl SyncMonitor {

@@ -1,9 +1,9 @@
 //! Lets a leader stop sending appends and snapshots, each of which renews its receiver's promise to vote for nobody
 //! else.
 //!
-//! openraft has no call to step down. Its `quorum_loss_probe_interval` holds back only heartbeats, not the retries of
-//! replication, and would also silence a leader whose followers are merely slow to sync. Silence is always safe: to the
-//! other nodes it is the same as lost messages.
+//! openraft has no call to step down. Its `quorum_loss_probe_interval` holds back the same messages, but would also
+//! silence a leader whose followers are merely slow to sync. Silence is always safe: to the other nodes it is the same
+//! as lost messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

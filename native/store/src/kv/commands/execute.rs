@@ -3,7 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::ENTRY_BYTES_MAX;
-use quorate_base::machine::{Committed, Outcome};
+use quorate_base::machine::{Committed, Keeper, Outcome};
+use quorate_base::rope::{LARGE_BYTES, Rope};
 
 use crate::kv::commands::admission::{self, Role};
 use crate::kv::commands::legacy;
@@ -21,23 +22,35 @@ use crate::kv::record::totals::{self, Total};
 
 /// One buffer for the small outcomes of a call. Allocated one by one and freed together, they would be more than glibc caches for a
 /// thread (seven of a size, `TCACHE_FILL_COUNT`), and it would cut them out of memory that is in no processor's cache.
-pub struct Outcomes(BytesMut);
+pub struct Outcomes<'a> {
+    small: BytesMut,
+    /// Gets the others.
+    keep: Keeper<'a>,
+}
 
-impl Outcomes {
+impl<'a> Outcomes<'a> {
     /// A little more than the outcome of a put has.
     const USUAL_BYTES: usize = 24;
 
-    pub fn of(commands: usize) -> Outcomes {
-        Outcomes(BytesMut::with_capacity(commands * Outcomes::USUAL_BYTES))
+    pub fn of(commands: usize, keep: Keeper<'a>) -> Outcomes<'a> {
+        Outcomes { small: BytesMut::with_capacity(commands * Outcomes::USUAL_BYTES), keep }
     }
 
     /// The buffer never grows, so an outcome that is kept holds little memory besides its own.
-    fn add(&mut self, encoded: Vec<u8>) -> Bytes {
-        if self.0.capacity() < encoded.len() {
-            return Bytes::from(encoded);
+    fn add(&mut self, command: &Committed, outcome: &TxnOutcome) -> Outcome {
+        let (frame, values) = outcome.encode_sharing();
+        if !values.is_empty() {
+            return (self.keep)(command, Rope { frame: frame.into(), values });
         }
-        self.0.extend_from_slice(&encoded);
-        self.0.split().freeze()
+        if frame.len() >= LARGE_BYTES.min(self.small.capacity() + 1) {
+            return self.add_encoded(command, frame.into());
+        }
+        self.small.extend_from_slice(&frame);
+        Ok(self.small.split().freeze())
+    }
+
+    fn add_encoded(&mut self, command: &Committed, encoded: Bytes) -> Outcome {
+        if encoded.len() < LARGE_BYTES { Ok(encoded) } else { (self.keep)(command, encoded.into()) }
     }
 }
 
@@ -55,15 +68,16 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
         return Ok(Ok(outcome));
     }
     let result = match Txn::decode(command.body.clone()) {
-        Ok(txn) => run(overlay, command, &txn).map(|outcome| outcomes.add(outcome.encode())),
+        Ok(txn) => run(overlay, command, &txn).map(|outcome| outcomes.add(command, &outcome)),
         Err(malformed) => match (TwoPhase::decode(&command.body), SplitOp::decode(&command.body)) {
             (Some(step), _) => two_phase::execute(overlay, command, step),
             (_, Some(step)) => split::execute(overlay, command, step),
             (None, None) => Err(Abort::Refused(Shortage::decode(&command.body).map_or(malformed, Shortage::refusal))),
-        },
+        }
+        .map(|encoded| outcomes.add_encoded(command, encoded)),
     };
     match result {
-        Ok(outcome) => Ok(Ok(outcome)),
+        Ok(outcome) => Ok(outcome),
         Err(Abort::Refused(refusal)) => Ok(Err(refusal)),
         Err(Abort::Full(_)) => Ok(Err(overloaded())),
         Err(Abort::Failed(failure)) => Err(failure),
@@ -217,5 +231,9 @@ fn holds(condition: &Condition, record: Option<Record>, cluster_version: u16) ->
 /// A stored entry in the form that clients see. Fails with `Corrupt` when it is damaged.
 pub fn entry(stored: &SharedBytes) -> Result<Entry, Failure> {
     let Record { create, modified, value } = Record::parse(stored)?;
-    Ok(Entry { create, modified, value: Bytes::copy_from_slice(value) })
+    let value = match value.len() {
+        ..LARGE_BYTES => Bytes::copy_from_slice(value),
+        _ => Bytes::from_owner(Record::shared_value(stored)?),
+    };
+    Ok(Entry { create, modified, value })
 }

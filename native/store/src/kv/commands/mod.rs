@@ -3,6 +3,7 @@
 mod admission;
 pub mod execute;
 pub mod expiry;
+pub mod footprint;
 mod legacy;
 mod number;
 pub mod overlay;

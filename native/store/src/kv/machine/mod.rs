@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::error::Failure;
-use quorate_base::machine::{Alarm, Applied, Committed, Digested, Frozen, Note, Reviver, StateMachine};
+use quorate_base::machine::{Alarm, Applied, Committed, Digested, Frozen, Keeper, Note, Reviver, StateMachine};
+use quorate_base::rope::LARGE_BYTES;
 use quorate_base::runtime::panics;
 
 use crate::kv::commands::execute::{Outcomes, execute};
@@ -20,7 +21,7 @@ use crate::kv::commands::queue_heads::QueueHeads;
 use crate::kv::commands::summaries::Summaries;
 use crate::kv::reader::KvReader;
 use crate::kv::record::totals::Declared;
-use crate::kv::record::{Meta, NOTE, NOTE_END, SharedBytes, fingerprint, key_in};
+use crate::kv::record::{Meta, NOTE, NOTE_END, SharedBytes, TOTAL, fingerprint, key_in};
 use crate::kv::snapshot::KvFrozen;
 use crate::kv::state::behind::Behind;
 use crate::kv::state::coordination::Coordination;
@@ -72,12 +73,12 @@ impl KvMachine {
         })
     }
 
-    fn apply_all(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure> {
+    fn apply_all(&mut self, commands: &[Committed], notes: &[Note], keep: Keeper) -> Result<Applied, Failure> {
         let mut meta = self.meta;
         let kept = (&mut self.declared, &mut self.queue_heads, &mut self.coordination);
         let spent = std::mem::take(&mut self.spent);
         let mut overlay = Overlay::new(&self.shared, kept, &mut self.summaries, spent, commands.len());
-        let (mut outcomes, mut encoded) = (Vec::with_capacity(commands.len()), Outcomes::of(commands.len()));
+        let (mut outcomes, mut encoded) = (Vec::with_capacity(commands.len()), Outcomes::of(commands.len(), keep));
         for command in commands {
             if command.index <= meta.revision {
                 let (index, revision) = (command.index, meta.revision);
@@ -88,6 +89,7 @@ impl KvMachine {
         }
         let mut effects = overlay.finish(&mut meta);
         let summary = expiry::SummaryUpdate::of(&effects)?;
+        self.note_sizes(&effects)?;
         effects.changed.extend(self.take_notes(notes, &mut meta));
         self.commit(&mut effects, meta)?;
         self.spent = effects.spent();
@@ -95,6 +97,20 @@ impl KvMachine {
         self.reader.next_tick.send_if_modified(|shown| std::mem::replace(shown, next) != next);
         summary.publish(&self.reader.lives);
         Ok(Applied::Now(outcomes))
+    }
+
+    fn note_sizes(&self, effects: &Effects) -> Result<(), Failure> {
+        let mut totals = effects.changed.iter().filter(|(key, _)| key[0] == TOTAL).peekable();
+        if totals.peek().is_none() {
+            return Ok(());
+        }
+        let mut sizes = self.shared.entry_sizes.lock();
+        for change in &effects.changes {
+            if let Some(stored) = change.stored.as_ref().filter(|stored| stored.len() >= LARGE_BYTES) {
+                self.declared.covering(change.user_key()).for_each(|total| sizes.note_entry(&total[1..], stored.len()));
+            }
+        }
+        totals.try_for_each(|(key, stored)| sizes.note_total(&key[1..], stored.as_deref()))
     }
 
     /// The changes that `notes` make; updates `meta` accordingly.
@@ -178,10 +194,14 @@ impl StateMachine for KvMachine {
     }
 
     fn apply(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure> {
+        self.apply_keeping(commands, notes, &mut |_, outcome| Ok(outcome.join()))
+    }
+
+    fn apply_keeping(&mut self, commands: &[Committed], notes: &[Note], keep: Keeper) -> Result<Applied, Failure> {
         self.guarded(|machine| match (commands, notes) {
             ([], []) => Ok(Applied::Now(Vec::new())),
             _ if machine.behind.is_out_of_room() => Ok(Applied::Full),
-            _ => machine.apply_all(commands, notes),
+            _ => machine.apply_all(commands, notes, keep),
         })
     }
 

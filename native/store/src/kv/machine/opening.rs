@@ -17,6 +17,7 @@ use crate::kv::record::totals::Declared;
 use crate::kv::record::{NOTE, NOTE_END, TOTAL, TOTAL_END, fingerprint};
 use crate::kv::state::behind::{Behind, Drive};
 use crate::kv::state::coordination::Coordination;
+use crate::kv::state::entry_sizes::EntrySizes;
 use crate::kv::state::layers::Layers;
 use crate::kv::state::shared::{Discard, Mode, View};
 use crate::kv::storage::recover::{self, Recovered};
@@ -26,6 +27,7 @@ use crate::kv::storage::{Check, Reader, StoreOptions};
 struct Caches {
     notes: HashMap<Vec<u8>, u64>,
     declared: Declared,
+    sizes: EntrySizes,
     lives: Expiries,
     coordination: Coordination,
 }
@@ -35,13 +37,15 @@ impl Caches {
         let view = View { layers: &Layers::default(), db };
         let lives = Expiries::of(&view)?;
         let coordination = Coordination::load(&view)?;
-        let mut caches = Caches { notes: HashMap::new(), declared: Declared::default(), lives, coordination };
+        let (notes, declared, sizes) = Default::default();
+        let mut caches = Caches { notes, declared, sizes, lives, coordination };
         for item in view.range(&[NOTE], &[NOTE_END]) {
             let (key, value) = item?;
             caches.notes.insert(key[1..].to_vec(), fingerprint(&key, &value));
         }
         for item in view.range(&[TOTAL], &[TOTAL_END]) {
-            let (key, _) = item?;
+            let (key, total) = item?;
+            caches.sizes.note_total(&key[1..], Some(&total))?;
             caches.declared.get_or_insert(&key[1..], key.clone());
         }
         Ok(caches)
@@ -117,7 +121,8 @@ impl KvMachine {
         Ok(())
     }
 
-    fn set_caches(&mut self, Caches { notes, declared, lives, coordination }: Caches) {
+    fn set_caches(&mut self, Caches { notes, declared, sizes, lives, coordination }: Caches) {
+        *self.shared.entry_sizes.lock() = sizes;
         (self.notes, self.declared, self.queue_heads) = (notes, declared, Default::default());
         (self.summaries, self.coordination) = (Summaries::default(), coordination);
         // A reopened machine may be behind what readers have seen.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes};
 use quorate_base::codec::{Reader, put_bytes};
 use quorate_base::error::Failure;
+use quorate_base::rope::LARGE_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::txn::take_list;
@@ -73,7 +74,7 @@ pub struct TxnOutcome {
 }
 
 impl Written {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>, put_value: &mut impl FnMut(&mut Vec<u8>, &Bytes)) {
         match self {
             Written::Existed(existed) => out.put_slice(&[1, (*existed).into()]),
             Written::Number(number) => {
@@ -87,7 +88,7 @@ impl Written {
             }
             Written::Found(found) => {
                 out.put_u8(4);
-                Entry::encode_found(found.as_ref(), out);
+                Entry::encode_found_with(found.as_ref(), out, put_value);
             }
             Written::Appended(key) => {
                 out.put_u8(5);
@@ -95,11 +96,11 @@ impl Written {
             }
             Written::Taken(entries) => {
                 out.put_u8(6);
-                put_entries(out, entries);
+                put_entries(out, entries, put_value);
             }
             Written::Claimed { jobs, again } => {
                 out.put_slice(&[7, (*again).into()]);
-                put_entries(out, jobs);
+                put_entries(out, jobs, put_value);
             }
         }
     }
@@ -118,11 +119,11 @@ impl Written {
     }
 }
 
-fn put_entries(out: &mut Vec<u8>, entries: &[(Bytes, Bytes)]) {
+fn put_entries(out: &mut Vec<u8>, entries: &[(Bytes, Bytes)], put_value: &mut impl FnMut(&mut Vec<u8>, &Bytes)) {
     out.put_u32_le(entries.len() as u32);
     for (key, value) in entries {
         put_bytes(out, key);
-        put_bytes(out, value);
+        put_value(out, value);
     }
 }
 
@@ -132,11 +133,15 @@ fn take_entries(reader: &mut Reader) -> Result<Vec<(Bytes, Bytes)>, Failure> {
 
 impl Entry {
     pub(super) fn encode_found(found: Option<&Entry>, out: &mut Vec<u8>) {
+        Entry::encode_found_with(found, out, &mut |out, value| put_bytes(out, value));
+    }
+
+    fn encode_found_with(found: Option<&Entry>, out: &mut Vec<u8>, put_value: &mut impl FnMut(&mut Vec<u8>, &Bytes)) {
         out.put_u8(found.is_some().into());
         if let Some(entry) = found {
             out.put_u64_le(entry.create);
             out.put_u64_le(entry.modified);
-            put_bytes(out, &entry.value);
+            put_value(out, &entry.value);
         }
     }
 
@@ -156,16 +161,34 @@ impl TxnOutcome {
 
     /// Encodes the outcome.
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_with(&mut |out, value| put_bytes(out, value))
+    }
+
+    /// Encodes it without its large values, which follow with their offsets, as in a [`quorate_base::rope::Rope`].
+    pub fn encode_sharing(&self) -> (Vec<u8>, Vec<(usize, Bytes)>) {
+        let mut large = Vec::new();
+        let frame = self.encode_with(&mut |out, value| {
+            if value.len() < LARGE_BYTES {
+                return put_bytes(out, value);
+            }
+            out.put_u32_le(value.len() as u32);
+            large.push((out.len(), value.clone()));
+        });
+        (frame, large)
+    }
+
+    fn encode_with(&self, put_value: &mut impl FnMut(&mut Vec<u8>, &Bytes)) -> Vec<u8> {
         let found = self.failed.as_ref().and_then(|failed| failed.found.as_ref());
-        let mut out = Vec::with_capacity(32 + self.results.len() * 2 + found.map_or(0, |entry| entry.value.len()));
+        let found_bytes = found.map_or(0, |entry| entry.value.len().min(LARGE_BYTES));
+        let mut out = Vec::with_capacity(40 + self.results.len() * 2 + found_bytes);
         out.put_u8(self.succeeded().into());
         out.put_u64_le(self.revision);
         out.put_u16_le(self.failed.as_ref().map_or(NO_GUARD, |failed| failed.index));
         if self.failed.is_some() {
-            Entry::encode_found(found, &mut out);
+            Entry::encode_found_with(found, &mut out, put_value);
         }
         out.put_u16_le(self.results.len() as u16);
-        self.results.iter().for_each(|result| result.encode(&mut out));
+        self.results.iter().for_each(|result| result.encode(&mut out, put_value));
         out
     }
 

@@ -169,6 +169,11 @@ impl Txn {
         Ok(out)
     }
 
+    /// Whether `command` is one unconditional put, the most frequent command. Needs no decoding.
+    pub fn is_plain_put(command: &[u8]) -> bool {
+        command.starts_with(&[VERSION, 0, 0, 1, 0, 1])
+    }
+
     /// Decodes a command; keys and values share its memory. Fails with `Invalid` on malformed input.
     pub fn decode(command: Bytes) -> Result<Txn, Failure> {
         decode_txn(Reader::new(command)).map_err(|reason| malformed("command", &reason))

@@ -14,7 +14,8 @@ use crate::kv::state::shared::{Discard, Mode};
 
 impl KvReader {
     /// From now on, a store without space keeps its changes in memory and stays readable, instead of failing. Applying
-    /// then answers [`quorate_base::machine::Applied::Full`] when the memory is used up.
+    /// then answers [`quorate_base::machine::Applied::Full`] when the memory is used up. It does the same once `dir`,
+    /// which holds the store and its log, has been deleted: the store could not be rebuilt.
     pub fn wait_for_space_in(&self, dir: &Path) {
         self.shared.volume.get_or_init(|| dir.to_owned());
     }

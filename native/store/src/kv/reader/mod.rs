@@ -23,7 +23,7 @@ pub use transactions::{CommittedTxn, PreparedTxn};
 
 use crate::kv::commands::execute::entry;
 use crate::kv::commands::expiry::{self, Expiries};
-use crate::kv::commands::queues;
+use crate::kv::commands::{footprint, queues};
 use crate::kv::op::{CountAnswer, Entry, GetAnswer, Keys, Read, Routed, ScanWriter};
 use crate::kv::record::clock::{CLOCK, Clock};
 use crate::kv::record::coordination::{Bounds, bounds};
@@ -61,6 +61,11 @@ pub struct KvReader {
 }
 
 impl KvReader {
+    /// Estimates the memory that the effects of the command `body` would take beyond its size. Never waits for a disk.
+    pub fn footprint(&self, body: &bytes::Bytes) -> usize {
+        footprint::of(body, &|prefix| self.shared.entry_sizes.lock().of(prefix))
+    }
+
     /// The reader of a store that is about to be opened at `revision`.
     pub(super) fn new(revision: u64, shares: u64) -> KvReader {
         KvReader {

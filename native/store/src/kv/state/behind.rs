@@ -472,6 +472,12 @@ impl Behind {
     /// Seals, writes and settles one layer; false when there was none, or no room for it.
     fn write_layer(&self, Open { store, compactor }: &mut Open) -> Result<bool, Failure> {
         let sealed = self.seal();
+        // The write would fail and close the store, whose open files are the last copy.
+        if sealed.is_some() && self.shared.volume.get().is_some_and(|dir| matches!(dir.try_exists(), Ok(false))) {
+            self.state.lock().retry = Some(Instant::now() + ROOM_POLL);
+            self.news.notify_all();
+            return Ok(false);
+        }
         let room = sealed.as_ref().and(self.shared.volume.get()).and_then(|dir| VolumeSpace::at(dir));
         let lack = sealed.as_ref().zip(room).and_then(|(layer, room)| check_room(layer, room).err());
         let layer = sealed.filter(|_| lack.is_none());

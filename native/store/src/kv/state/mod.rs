@@ -8,6 +8,7 @@ pub mod behind;
 mod checks;
 pub mod compaction;
 pub mod coordination;
+pub mod entry_sizes;
 pub mod frozen;
 pub mod layers;
 pub mod merged;

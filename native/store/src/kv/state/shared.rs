@@ -9,6 +9,7 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::storage::Storage;
 
 use super::coordination::Ownership;
+use super::entry_sizes::EntrySizes;
 use super::layers::Layers;
 use super::merged::Merged;
 use super::undo::UndoLogs;
@@ -172,6 +173,7 @@ pub struct Shared {
     /// Has its own lock, because `visible` may be held while reading the disk.
     pub usage: Mutex<Usage>,
     pub split_usage: Mutex<SplitUsage>,
+    pub entry_sizes: Mutex<EntrySizes>,
     /// See [`crate::kv::StoreOptions::shares`].
     pub shares: AtomicU64,
     /// A directory on the store's disk, if its writer waits for room there.
@@ -197,6 +199,7 @@ impl Shared {
             pins,
             usage,
             split_usage: Mutex::default(),
+            entry_sizes: Mutex::default(),
             shares: shares.into(),
             volume,
             reserve_bytes: AtomicU64::new(0),

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_base::error::{Code, Failure};
-use quorate_base::runtime::platform::sync_dir;
+use quorate_base::runtime::platform::{create_private_dir, sync_dir};
 use quorate_base::storage::Storage;
 
 use super::sled;
@@ -74,7 +74,7 @@ impl Location {
     pub fn create(&self) -> io::Result<()> {
         File::create(self.marker())?;
         sync_dir(&self.root)?;
-        fs::create_dir(self.path())?;
+        create_private_dir(&self.path())?;
         sync_dir(&self.root)
     }
 
@@ -140,7 +140,7 @@ pub fn storage_of(dir: &Path) -> io::Result<Option<Storage>> {
 /// Creates `root` if necessary, and locks it until the file is dropped. Fails with `Locked`, `Io`.
 pub fn lock(root: &Path) -> Result<File, Failure> {
     let io = |error| Failure::io(format!("Opening {}", root.display()), &error);
-    fs::create_dir_all(root).map_err(io)?;
+    create_private_dir(root).map_err(io)?;
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(root.join(LOCK)).map_err(io)?;
     match file.try_lock() {
         Ok(()) => Ok(file),

@@ -66,6 +66,13 @@ impl Applier {
     /// Reopens the machine and queues what it lacks.
     fn revive(&mut self) -> Result<(), Failure> {
         let Some(revival) = &mut self.revival else { return Ok(()) };
+        // Its open files may be the last copy, and a new store could not be restored.
+        if let Some(deleted) = self.shared.problems.of(Problem::LogDeleted) {
+            return Err(deleted);
+        }
+        if self.shared.log.lock().clone().is_some_and(|log| log.is_deleted()) {
+            return Err(Failure::new(Code::Unavailable, "The log was deleted."));
+        }
         // The failed machine must release its directory first.
         self.machine = Box::new(Away);
         let mut machine = revival.reviver.revive()?;

@@ -1,9 +1,12 @@
 //! The commands that one call of the state machine applies, and those that were dropped among them.
 
+use std::collections::BTreeMap;
+
 use quorate_base::command::{Command, CommandId};
 use quorate_base::dedup::Verdict;
 use quorate_base::machine::{Applied as Answer, Committed, Outcome};
 use quorate_base::planted::{self, Defect};
+use quorate_base::rope::Rope;
 
 use crate::node::apply::bookkeeping::Books;
 use crate::node::writes::state::client_results::Admitted;
@@ -12,12 +15,16 @@ use crate::node::writes::state::client_results::Admitted;
 pub struct Round {
     pub commands: Vec<Committed>,
     pub stale: Vec<u64>,
+    /// A command of this process had no effect, because it overtook an earlier one.
+    pub has_early: bool,
     /// Those of `commands` that came from clients.
     pub clients: Vec<Admitted>,
     /// The first command of each pipelined batch that had no effect, and its `after`.
     pub gaps: Vec<(CommandId, u64)>,
     /// Commands of a partition's users that came before.
     pub repeated: Vec<CommandId>,
+    /// The large outcomes of this process's commands, by sequence number. The machine's answer has empty ones instead.
+    pub large: BTreeMap<u64, Rope>,
     /// Its last batch is the first after the end of a period: all members take a digest then.
     pub ends_period: bool,
 }

@@ -15,6 +15,8 @@ use crate::node::leadership::state::loss::Loss;
 /// The part of a node that has a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Problem {
+    /// The log was deleted while the replica ran: it accepts no entries.
+    LogDeleted,
     /// Finding or joining a cluster.
     Bootstrap,
     /// This server declined an invitation, because the cluster has another kind of state machine.

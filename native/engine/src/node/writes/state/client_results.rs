@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 use quorate_base::command::CommandId;
-use quorate_base::error::{Code, Failure};
-use quorate_base::limits::{BATCH_COMMANDS_MAX, CLIENT_RESULT_BYTES_MAX, KEPT_OUTCOME_BYTES_MAX};
-use quorate_base::machine::Outcome;
+use quorate_base::limits::{BATCH_COMMANDS_MAX, KEPT_OUTCOME_BYTES_MAX};
+use quorate_base::machine::{Outcome, no_result};
+use quorate_base::memory;
 use quorate_base::registrations::{Counters, Registration, Registrations};
+use quorate_base::rope::{LARGE_BYTES, Rope};
 use quorate_session::protocol::{Executed, result_lost};
 use tokio::sync::Notify;
 
@@ -37,6 +38,8 @@ struct Slot {
     index: u64,
     /// `None` until the state machine has answered.
     outcome: Option<Outcome>,
+    /// The outcome is there, but the effects may not be visible yet.
+    is_held: bool,
 }
 
 struct Client {
@@ -114,6 +117,14 @@ impl ClientResults {
         self.table.lock().clients.get(&client).is_some_and(|client| client.gap >= after)
     }
 
+    /// Stores a large `outcome` while its round is still being applied, so that the limits hold for that round too.
+    /// Lookups find it after [`ClientResults::fill`] for the same command.
+    pub fn hold(&self, id: &CommandId, outcome: Rope) {
+        let mut table = self.table.lock();
+        table.change(id, |client| client.store(id.sequence, outcome.size(), true, || Ok(outcome.join())));
+        table.evict();
+    }
+
     /// Stores the state machine's `outcomes`. Those that nobody waits for are dropped.
     pub fn fill(&self, outcomes: Vec<(CommandId, Outcome)>) {
         if outcomes.is_empty() {
@@ -187,13 +198,14 @@ impl Table {
 
     /// Drops the oldest results when over budget. An idle client has them already, but has not acknowledged them.
     fn evict(&mut self) {
-        if self.bytes <= CLIENT_RESULT_BYTES_MAX {
+        let limit = memory::for_results();
+        if self.bytes <= limit {
             return;
         }
         let mut clients: Vec<&mut Client> = self.clients.values_mut().collect();
         clients.sort_by_key(|client| client.slots.back().map(|slot| slot.index));
         for client in clients {
-            if self.bytes <= CLIENT_RESULT_BYTES_MAX / 4 * 3 {
+            if self.bytes <= limit / 4 * 3 {
                 break;
             }
             self.bytes -= client.bytes;
@@ -221,7 +233,12 @@ impl Client {
         if self.slots.is_empty() {
             self.slots.shrink_to(64);
         }
-        self.slots.push_back(Slot { sequence: command.id.sequence, index: command.index, outcome: None });
+        self.slots.push_back(Slot {
+            sequence: command.id.sequence,
+            index: command.index,
+            outcome: None,
+            is_held: false,
+        });
         self.bytes += size_of::<Slot>();
     }
 
@@ -232,24 +249,31 @@ impl Client {
         guess.or_else(|| self.slots.binary_search_by_key(&sequence, |slot| slot.sequence).ok())
     }
 
-    fn fill(&mut self, sequence: u64, mut outcome: Outcome) {
-        let Some(at) = self.position(sequence).filter(|at| self.slots[*at].outcome.is_none()) else { return };
-        if self.bytes + size(&outcome) > CLIENT_BYTES_MAX || size(&outcome) > KEPT_OUTCOME_BYTES_MAX {
-            let message = format!(
-                "The command was applied, but the results of this client's batch exceed {KEPT_OUTCOME_BYTES_MAX} \
-                 bytes. Keep fewer commands with large results in flight."
-            );
-            outcome = Err(Failure::new(Code::Timeout, message));
+    fn fill(&mut self, sequence: u64, outcome: Outcome) {
+        self.store(sequence, size(&outcome), false, || outcome);
+    }
+
+    /// A command's first outcome stays. It has so many `bytes`, and is made only if it fits.
+    fn store(&mut self, sequence: u64, bytes: usize, is_held: bool, outcome: impl FnOnce() -> Outcome) {
+        let Some(slot) = self.position(sequence).map(|at| &mut self.slots[at]) else { return };
+        if slot.outcome.is_some() {
+            slot.is_held &= is_held;
+            return;
         }
+        let limit = CLIENT_BYTES_MAX.min(memory::for_results() / 2);
+        // An error would take as much as a small result, and the number of slots bounds those.
+        let fits = bytes < LARGE_BYTES || (self.bytes + bytes <= limit && bytes <= KEPT_OUTCOME_BYTES_MAX);
+        let outcome = if fits { outcome() } else { Err(no_result()) };
         self.bytes += size(&outcome);
-        self.slots[at].outcome = Some(outcome);
+        slot.outcome = Some(outcome);
+        slot.is_held = is_held;
     }
 
     fn executed(&self, sequence: u64) -> Option<Executed> {
         let Some(slot) = self.position(sequence).map(|at| &self.slots[at]) else {
             return Some((sequence, 0, Err(result_lost())));
         };
-        Some((sequence, slot.index, slot.outcome.clone()?))
+        Some((sequence, slot.index, slot.outcome.clone().filter(|_| !slot.is_held)?))
     }
 }
 
@@ -310,6 +334,16 @@ mod tests {
     }
 
     #[test]
+    fn a_held_result_shows_only_with_its_round() {
+        let results = ClientResults::default();
+        let id = first_command(&results, &mut Registrations::default(), 5);
+        results.hold(&id, Rope { frame: "<>".into(), values: vec![(1, "value".into())] });
+        assert_eq!(results.lookup(5, id.incarnation, &[1]), Lookup::Applied(Vec::new()));
+        results.fill(vec![(id, Ok(Bytes::new()))]);
+        assert_eq!(results.lookup(5, id.incarnation, &[1]), Lookup::Applied(vec![(1, 5, Ok("<value>".into()))]));
+    }
+
+    #[test]
     fn all_clients_share_one_budget_and_the_oldest_results_go_first() {
         let results = ClientResults::default();
         let registrations = &mut Registrations::default();
@@ -318,7 +352,7 @@ mod tests {
         for client in 1..=100 {
             ids.push(first_command(&results, registrations, client));
             results.fill(vec![(ids[ids.len() - 1], Ok(large.clone()))]);
-            assert!(results.table.lock().bytes <= CLIENT_RESULT_BYTES_MAX);
+            assert!(results.table.lock().bytes <= memory::for_results());
         }
         assert!(!has_result(&results, ids[0]) && has_result(&results, ids[99]));
     }

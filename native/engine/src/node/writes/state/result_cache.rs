@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use quorate_base::command::CommandId;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::KEPT_OUTCOME_BYTES_MAX;
-use quorate_base::machine::Outcome;
+use quorate_base::machine::{Outcome, no_result};
 
 /// The index of a command, 0 if it is not known or there is none, and its outcome.
 pub type Decided = (u64, Outcome);
@@ -62,7 +62,7 @@ impl SenderResults {
             return;
         }
         if self.bytes + size(&decided) > KEPT_OUTCOME_BYTES_MAX {
-            decided.1 = unknown().1;
+            decided.1 = Err(no_result());
         }
         self.bytes += size(&decided);
         self.outcomes.insert(place, decided);

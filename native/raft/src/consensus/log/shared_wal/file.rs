@@ -83,6 +83,10 @@ impl Disk for WalDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.0.disk.sync_dir(dir)
     }
+
+    fn identity(&self, path: &Path) -> io::Result<Option<quorate_base::runtime::platform::FileIdentity>> {
+        self.0.disk.identity(path)
+    }
 }
 
 impl DiskFile for WalBackedFile {

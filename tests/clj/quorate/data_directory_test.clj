@@ -1,0 +1,49 @@
+(ns quorate.data-directory-test
+  "A node whose data directory is deleted while it runs."
+  (:require [clojure.java.io :as io]
+            [clojure.test :refer [deftest is testing]]
+            [quorate.backup :as backup]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
+            [quorate.kv :as kv]
+            [quorate.raft :as raft])
+  (:import (java.io Closeable)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private large "sled keeps it in a file of its own." (.repeat "x" 2000))
+
+(defn- store [storage]
+  {:open   #(kv/open (assoc % :storage storage))
+   :write! #(do (kv/put!! % :large large) (kv/add!! % :n 1))
+   :read   #(when (= large (kv/get!! % :large)) (kv/get!! % :n))})
+
+(def ^:private kinds
+  {:sled    (store :sled)
+   :fjall   (store :fjall)
+   :reducer {:open   #(raft/start (assoc % :reducer + :initial-state 0))
+             :write! #(raft/submit!! % 1)
+             :read   #(do (raft/sync %) (raft/state %))}})
+
+;; Such a node acknowledged writes into files without names, and its next start was that of a new, empty cluster.
+(deftest a-lone-node-refuses-writes-and-its-backup-has-all-that-it-acknowledged
+  (doseq [[kind {:keys [open write! read]}] kinds]
+    (testing kind
+      (clusters/with-directory
+        (fn [root]
+          (let [errors (atom #{})
+                config {:this-server "a", :servers ["a"], :log-bytes clusters/log-bytes, :log-level :error
+                        :default-command-timeout 60000, :error-fn #(swap! errors conj (:where %))}
+                [lost saved restored] (map #(io/file root %) ["lost" "backup" "restored"])]
+            (with-open [^Closeable node (open (assoc config :log-directory lost))]
+              (write! node)
+              (when (not= :reducer kind)
+                (kv/compact!! node))
+              (write! node)
+              (clusters/delete-tree lost)
+              (is (eventually #(contains? @errors :log-deleted)))
+              (is (re-find #"was deleted or moved" (:problem (raft/status node))))
+              (is (= :raft/unavailable (error-of (write! node))))
+              (backup/save! node saved))
+            (backup/restore! saved restored)
+            (with-open [^Closeable node (open (assoc config :log-directory restored))]
+              (is (eventually #(= 2 (read node)))))))))))
