@@ -123,9 +123,9 @@ read -r orders pieces < <(tail -n 1 "$logs/rounds")
 send DELETE "$queues/shop.stocktake/schedules/shop.stocktake"
 outbox_is_empty() { [ "$(sql 'select count(*) from outbox')" = 0 ]; }
 eventually outbox_is_empty
-for queue in shipments failed-shipments deliveries shop.stocktake; do eventually is_empty $queue; done
+for queue in shipments deliveries shop.stocktake; do eventually is_empty $queue; done
 
-for queue in failed-shipments deliveries shop.stocktake shop.outbox; do
+for queue in shipments deliveries shop.stocktake shop.outbox; do
     expect "Dead letters of $queue" 0 "$(field "$queues/$queue/stats" dead)"
 done
 expect "Shipped orders" "$orders" "$(sql "select count(*) from orders join parcels on order_id = id where state = 'SHIPPED'")"

@@ -166,7 +166,7 @@
   ([queue x] (put! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `put! put-options opts)]
-     (begun! (queue/enqueue! (inside queue opts) x (fenced queue opts) :id)))))
+     (queue/enqueue! (inside queue opts) x (fenced queue opts) :id))))
 
 (defn put!!
   "Blocking [[put!]]: returns the id or throws."
@@ -178,7 +178,7 @@
   ([queue x] (offer! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `offer! put-options opts)]
-     (begun! (queue/enqueue! (inside queue opts) x (fenced queue opts) identity)))))
+     (queue/enqueue! (inside queue opts) x (fenced queue opts) identity))))
 
 (defn offer!!
   "Blocking [[offer!]]: returns `{:id :status}` or throws."

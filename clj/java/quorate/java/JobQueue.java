@@ -125,7 +125,8 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Appends a job.
+     * Appends a job. With the Spring Boot starter, a job that is put inside one of Spring's transactions waits for the
+     * commit, and is cancelled by a rollback.
      *
      * @param value the payload
      * @param options such as a due time or an id

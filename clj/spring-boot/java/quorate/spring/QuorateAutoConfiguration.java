@@ -7,6 +7,7 @@ import java.io.IOException;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.actuate.endpoint.SanitizingFunction;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
@@ -23,6 +24,7 @@ import org.springframework.context.annotation.Configuration;
 import org.springframework.context.support.DefaultLifecycleProcessor;
 import org.springframework.core.env.Environment;
 import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.transaction.ConfigurableTransactionManager;
 import quorate.java.KvStore;
 import quorate.shedlock.QuorateLockProvider;
 
@@ -73,6 +75,15 @@ public final class QuorateAutoConfiguration {
     @ConditionalOnMissingBean(name = LIFECYCLE_PROCESSOR_BEAN_NAME, search = SearchStrategy.CURRENT)
     DefaultLifecycleProcessor quorateLifecycleProcessor() {
         return new DefaultLifecycleProcessor();
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(ConfigurableTransactionManager.class)
+    static class TransactionConfiguration {
+        @Bean
+        static TransactionManagers quorateTransactionManagers(ConfigurableListableBeanFactory beans) {
+            return new TransactionManagers(beans);
+        }
     }
 
     @Configuration(proxyBeanMethods = false)

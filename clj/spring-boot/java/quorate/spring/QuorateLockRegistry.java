@@ -10,6 +10,9 @@ import quorate.java.KvStore;
 /**
  * Quorate's {@link FencedLock}s as a lock registry for Spring Integration. A lock lasts as long as its holder's
  * session, so it has no TTL to choose or renew. Only held locks take space.
+ *
+ * <p>A lock that is unlocked inside one of Spring's transactions is released when that has completed. If it is lost
+ * before the commit, the transaction is rolled back.
  */
 public final class QuorateLockRegistry implements ExpirableLockRegistry<FencedLock>, AutoCloseable {
     private final KvStore store;
@@ -44,7 +47,7 @@ public final class QuorateLockRegistry implements ExpirableLockRegistry<FencedLo
             throw new IllegalArgumentException("A lock key must be a string, number, UUID or enum constant, not a "
                     + key.getClass().getName() + ". Pass its id instead.");
         }
-        return held.track(store.fencedLock(prefix + key));
+        return held.track(prefix + key, store.fencedLock(prefix + key));
     }
 
     /**

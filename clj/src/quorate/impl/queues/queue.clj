@@ -12,12 +12,14 @@
             [quorate.impl.queues.opening.notes :as notes]
             [quorate.impl.queues.opening.settings :as settings]
             [quorate.impl.queues.producing.append :as append]
+            [quorate.impl.queues.provisional :as provisional]
             [quorate.impl.queues.storage.catalog :as catalog]
             [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.queues.storage.layout :as layout]
             [quorate.impl.queues.storage.notifier :as notifier]
             [quorate.impl.queues.storage.ops :as ops]
-            [quorate.impl.reloadable :refer [defrecord-once]])
+            [quorate.impl.reloadable :refer [defrecord-once]]
+            [quorate.impl.threads.scopes :as scopes])
   (:import (clojure.lang IDeref)
            (quorate.impl Answer)))
 
@@ -82,22 +84,32 @@
     (throw (errors/error :raft/invalid (str "A job's " what " must not be empty; omit it for a job that has none.")
                          {:key k}))))
 
+(defn- append!
+  "A future of `(view {:id :status} revision)`. The command also has `more-writes`."
+  ^Answer [{:keys [name timeout-ms] :as queue} value opts more-writes view]
+  (append/add! queue timeout-ms
+               {:writes     (into [(ops/enqueue queue value opts)] more-writes)
+                :result     #(view {:id     (:id opts (:revision %))
+                                    :status (nth [:added :duplicate :replaced :successor] (ops/number %))}
+                                   (:revision %))
+                :while      (:while opts)
+                :subscribe! #(watch-capacity! queue %)
+                :why-full   #(append/full "queue" name (select-keys (inspection/local-options queue) [:limit]))}))
+
 (defn enqueue!
-  "Returns a future of `(view {:id :status})`, or nil in a transaction."
-  ^Answer [{:keys [name types timeout-ms] :as queue} x {:keys [id replace? successor?] :as opts} view]
+  "Returns the program's future of `(view {:id :status})`, or nil in a transaction."
+  ^Answer [{:keys [types] :as queue} x {:keys [id replace? successor?] :as opts} view]
   (check-identity opts :id "id")
   (check-identity opts :key "ordering key")
   (when (and successor? (nil? id))
     (throw (errors/error :raft/invalid ":successor? needs the :id of the job to follow." {:key :successor?})))
   (when (and replace? (nil? id))
     (throw (errors/error :raft/invalid ":replace? needs the :id of the job to replace." {:key :replace?})))
-  (append/add! queue timeout-ms
-               {:writes     [(ops/enqueue queue (codec/encode types x) (cond-> opts (nil? id) (dissoc :id)))]
-                :result     #(view {:id     (if (nil? id) (:revision %) id)
-                                    :status (nth [:added :duplicate :replaced :successor] (ops/number %))})
-                :while      (:while opts)
-                :subscribe! #(watch-capacity! queue %)
-                :why-full   #(append/full "queue" name (select-keys (inspection/local-options queue) [:limit]))}))
+  (let [value (codec/encode types x)
+        opts  (cond-> opts (nil? id) (dissoc :id))]
+    (if-let [outer (provisional/outer-transaction)]
+      (provisional/put! outer queue opts (partial append! queue value) view)
+      (scopes/begun! (append! queue value opts nil (fn [offer _] (view offer)))))))
 
 (defn postponement
   "The options of release! that postpone a job. They are checked here, before the job starts to be settled."

@@ -73,6 +73,21 @@
       (when interrupt? (.interrupt thread))))
   (report! worker job error))
 
+(def ^:private ^ThreadLocal own-state "The `:state` of the worker that this thread is." (ThreadLocal.))
+
+(defn interruption
+  "Why the job that this thread is handling must not take effect, or nil. The Spring starter asks before each commit."
+  []
+  (when-let [state (.get own-state)]
+    (when-let [job (:job @state)]
+      ;; It finds out whether the session is in doubt.
+      (job/held? job)
+      (let [{:keys [lost aborted?]} @state]
+        (cond
+          (= :timeout lost) (str "the " (job/label job) " has exceeded its timeout.")
+          lost              (str "the " (job/label job) " is no longer held by this process.")
+          aborted?          (str "the " (job/label job) " was interrupted at the end of its grace period."))))))
+
 (defn- check-not-hogging
   "Fails an attempt if earlier ones, having ignored their timeout's interrupt, still block half of the threads."
   [{:keys [states]} {:keys [attempt inside]}]
@@ -270,6 +285,7 @@
 (defn- work!
   "Nothing but stopping ends this loop, not even a failure of the recovery."
   [{:keys [state interrupt?] :as worker}]
+  (.set own-state state)
   (let [worker (assoc worker :take-opts {:on-lost         (partial on-lost! worker (Thread/currentThread))
                                          :outlast-outage? (not interrupt?)})]
     (loop [failure nil]

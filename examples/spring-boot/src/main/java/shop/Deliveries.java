@@ -31,7 +31,7 @@ class Deliveries {
 
     /** Acknowledging in the same transaction keeps a crash from booking a delivery twice. */
     @QuorateListener(queue = "deliveries", timeout = "1m", skipUndecodableFor = "1h",
-            attempts = "${shop.attempts}", maxBackoff = "${shop.max-backoff}", jitter = "0.2")
+            attempts = "${shop.attempts}", maxBackoff = "${shop.max-backoff}")
     void book(Delivery delivery, Job<?> job) {
         String id = delivery.productId();
         store.atomically(() -> {

@@ -21,8 +21,8 @@ class Invoices {
     }
 
     /**
-     * Returns the number of an order's invoice. Call it outside any transaction, so that the commit precedes the
-     * unlock. If the lock is lost meanwhile, the table's keys refuse a second use of the number.
+     * Returns the number of an order's invoice. The transaction begins inside the lock, so that waiting takes no
+     * connection. If the lock is lost meanwhile, the table's keys refuse a second use of the number.
      */
     long issue(String orderId) throws InterruptedException, TimeoutException {
         return locks.executeLocked("invoices", Duration.ofSeconds(30), () -> {

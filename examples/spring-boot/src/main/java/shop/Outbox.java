@@ -14,8 +14,8 @@ import quorate.spring.QuorateCodecs;
 import quorate.spring.QuorateScheduled;
 
 /**
- * Enqueues a shipment if, and only after, its transaction commits. A put inside the transaction would run before the
- * commit, and a put after it would be lost in a crash.
+ * Enqueues a shipment if, and only after, its transaction commits. A put inside the transaction would also run if the
+ * instance died before the commit, and would make orders depend on the cluster.
  */
 @Component
 class Outbox {
@@ -26,8 +26,7 @@ class Outbox {
 
     Outbox(JdbcClient database, KvStore store, QuorateCodecs codecs) {
         this.database = database;
-        shipments = store.queue("shipments", codecs.of(Shipment.class),
-                QueueOption.limit(100_000), QueueOption.deadLettersTo("failed-shipments"));
+        shipments = store.queue("shipments", codecs.of(Shipment.class), QueueOption.limit(100_000));
     }
 
     @Transactional(propagation = Propagation.MANDATORY)

@@ -26,11 +26,10 @@ class Shipping {
         this.failures = meters.counter("shop.shipments.failed");
     }
 
-    /** Without rollbackFor, Spring would commit the first half after a checked exception, such as an interrupt. */
-    @Transactional(rollbackFor = Exception.class)
+    /** Spring would commit the first half after a checked exception. The starter prevents that after an interrupt. */
+    @Transactional(rollbackFor = IOException.class)
     @QuorateListener(queue = "shipments", threads = "4", concurrency = "16", timeout = "${shop.shipment-timeout}",
-            attempts = "${shop.attempts}", maxBackoff = "${shop.max-backoff}", jitter = "0.2",
-            skipUndecodableFor = "1h")
+            attempts = "${shop.attempts}", maxBackoff = "${shop.max-backoff}")
     void ship(Shipment shipment) throws IOException, InterruptedException {
         String id = shipment.orderId();
         String claim = "update orders set state = 'SHIPPED' where id = ? and state = 'PLACED'";
@@ -41,8 +40,7 @@ class Shipping {
     }
 
     /** Returning removes the letter, so the cluster's alert on dead letters stays quiet. Alert on the counter. */
-    @QuorateListener(queue = "failed-shipments", timeout = "1m", skipUndecodableFor = "1h",
-            attempts = "${shop.attempts}", maxBackoff = "${shop.max-backoff}")
+    @QuorateListener(deadLettersOf = "shipments", timeout = "1m")
     void giveUp(DeadLetter<Shipment> letter) {
         String id = letter.job().orderId();
         String mark = "update orders set state = 'FAILED', problem = ? where id = ? and state = 'PLACED'";
