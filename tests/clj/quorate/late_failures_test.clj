@@ -147,7 +147,8 @@
   "The entries at which the same reader and then a new one resume, after `work` was done for the entry 2."
   [traverse opts work]
   (let [log (q/log (store) (unique))]
-    (d/dosync (store) (run! #(q/append! log %) [1 2 3]))
+    ;; More than a reader can skip, so that `first` never blocks.
+    (d/dosync (store) (run! #(q/append! log %) (range 1 10)))
     [(with-open [r (q/reader log :r opts)]
        (is (thrown? ExceptionInfo (traverse r #(case (long %) 1 nil, 2 (work), 3 (fail!)))))
        (first r))
