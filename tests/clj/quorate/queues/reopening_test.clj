@@ -147,7 +147,7 @@
     (q/queue (store) :replaced {:retry-ms 7, :replace-options? true})
     (is (= {:attempts 25, :default-attempts? true, :retry-ms 7, :retry-jitter 0.2, :dead [:replaced :dead]}
            (q/options queue)))
-    (is (= {:attempts 3, :retry-ms 1000, :dead [:replaced :dead]}
+    (is (= {:attempts 3, :retry-ms 1000, :retry-jitter 0.2, :dead [:replaced :dead]}
            (q/configure!! queue {:attempts 3, :replace-options? true})))))
 
 (deftest repeated-redelivery-warns-and-names-skip
