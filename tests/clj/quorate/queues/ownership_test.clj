@@ -64,7 +64,7 @@
       (is (eventually #(= [:timeout :timeout] (causes queue)))))))
 
 (deftest a-job-that-ignores-interrupts-cannot-take-all-threads
-  (let [queue (doto (fresh {:retry-ms 1}) (q/put!! :hangs))
+  (let [queue (doto (fresh {:attempts 5, :retry-ms 1}) (q/put!! :hangs))
         end   (java.util.concurrent.CompletableFuture.)
         runs  (atom 0)]
     (with-open [_ (q/work! queue (fn [_] (swap! runs inc) (.join end)) {:within-ms 100, :threads 4})]
