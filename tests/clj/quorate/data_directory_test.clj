@@ -10,11 +10,11 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private large "sled keeps it in a file of its own." (.repeat "x" 2000))
+(def ^:private large "sled keeps it in a file that the first read opens." (.repeat "x" 2000))
 
 (defn- store [storage]
   {:open   #(kv/open (assoc % :storage storage))
-   :write! #(do (kv/put!! % :large large) (kv/add!! % :n 1))
+   :write! #(do (kv/put!! % :large large {:if-absent? true}) (kv/add!! % :n 1))
    :read   #(when (= large (kv/get!! % :large)) (kv/get!! % :n))})
 
 (def ^:private kinds

@@ -103,7 +103,11 @@ pub async fn of_named_groups(node: &Core, deadline: Instant) -> Result<(Vec<Stri
 /// A group that has data here but does not run would be missing from the backup.
 async fn check_none_is_closed(node: &Core, running: Vec<String>) -> Result<(), Failure> {
     let dir = node.config.data_dir.clone();
+    let is_log_deleted = node.is_log_deleted();
     blocking(move || {
+        if is_log_deleted && !dir.exists() {
+            return Ok(());
+        }
         for name in datadir::groups_in(&dir)? {
             let group = datadir::group_dir(&dir, &name);
             let is_closed = !name.starts_with(GROUP_PREFIX) && !running.contains(&name);
