@@ -101,7 +101,12 @@ pub fn full(step: &mut Step, prefix: &[u8]) -> Abort {
 /// The first keys under `prefix`, with their keyspace byte. Leaves out those of other names that merely
 /// start with the same bytes, such as "a\0" for "a".
 pub fn keys(step: &Step, prefix: &[u8], max: usize, bytes: usize) -> Result<Vec<SharedBytes>, Failure> {
-    step.overlay.keys_within(&key_in(DATA, prefix), &[&[DATA], prefix, &[ESCAPE]].concat(), max, bytes)
+    step.overlay.keys_within(&key_in(DATA, prefix), &end_of_keys(prefix), max, bytes)
+}
+
+/// Longer names continue with an escape, so their keys lie beyond it.
+fn end_of_keys(prefix: &[u8]) -> Vec<u8> {
+    [&[DATA], prefix, &[ESCAPE]].concat()
 }
 
 /// The progress of a deletion that may take several commands.
@@ -111,14 +116,21 @@ pub(super) struct Removal {
     pub count: u32,
     /// The budget ran out.
     pub more: bool,
+    /// The prefixes whose heads are cached for the next command.
+    cached: Vec<Vec<u8>>,
 }
 
 impl Removal {
     /// Deletes the keys under `prefix` while the budget lasts, and returns them with their keyspace byte.
     pub fn clear(&mut self, step: &mut Step, prefix: &[u8]) -> Result<Vec<SharedBytes>, Failure> {
-        step.overlay.uncache(prefix);
+        self.cached.push(prefix.to_vec());
         let mut removed = Vec::new();
-        for key in keys(step, prefix, step.budget.removals + 1, step.budget.loaded_bytes)? {
+        let end = end_of_keys(prefix);
+        // Starting at the prefix would pass over the tombstones of all earlier commands.
+        let Some(first) = step.overlay.first_keys(prefix, 1)?.pop().filter(|first| **first < *end) else {
+            return Ok(removed);
+        };
+        for key in step.overlay.keys_within(&first, &end, step.budget.removals + 1, step.budget.loaded_bytes)? {
             if step.budget.is_spent() {
                 self.more = true;
                 break;
@@ -134,6 +146,7 @@ impl Removal {
     /// Reverses [`create`] once everything else is gone.
     pub fn finish(self, step: &mut Step, prefix: &[u8], options_key: &[u8]) -> Result<Removal, Failure> {
         if !self.more {
+            self.cached.iter().for_each(|prefix| step.overlay.uncache(prefix));
             step.delete(options_key)?;
             step.overlay.undeclare(prefix)?;
         }
@@ -142,7 +155,7 @@ impl Removal {
 }
 
 impl From<Removal> for Written {
-    fn from(Removal { count, more }: Removal) -> Written {
+    fn from(Removal { count, more, .. }: Removal) -> Written {
         Written::Removed { count, more }
     }
 }
