@@ -14,19 +14,25 @@ public abstract class OuterTransaction {
         CompletableFuture<?> finish(boolean mayHaveCommitted);
     }
 
-    private static volatile Supplier<OuterTransaction> finder = () -> null;
+    private static volatile Supplier<OuterTransaction> finder;
 
     /** For subclasses. */
     protected OuterTransaction() {}
 
-    /** Sets what {@link #current} calls, for all stores. */
+    /** Sets what {@link #current} calls, for all stores; null for nothing. */
     public static void findWith(Supplier<OuterTransaction> source) {
         finder = source;
     }
 
     /** This thread's transaction, or null if it has none or its outcome is known. */
     public static OuterTransaction current() {
-        return finder.get();
+        var source = finder;
+        return source == null ? null : source.get();
+    }
+
+    /** Whether any thread of this JVM can have one. */
+    public static boolean isPossible() {
+        return finder != null;
     }
 
     /** Adds a write. Throws if the transaction is already committing, and {@link Part#prepare} does. */

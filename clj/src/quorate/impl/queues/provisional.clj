@@ -4,9 +4,9 @@
   The job is stored at once, so that a crash cannot lose it, but is due only after [[hold-ms]]. The commit gives it its
   own due time, and a rollback cancels it.
 
-  A second transaction may put the same id, store nothing, and commit. The job must then survive the rollback of the
-  first. So a provisional due time ends in a mark, and the second adds a millisecond to it before it commits. Doing that
-  to an ordinary job whose time happens to end so is harmless."
+  A second put may find the same id in use, and store nothing. The job must then survive the rollback. So a provisional
+  due time ends in a mark, and the second put adds a millisecond to it before it counts as done. Doing that to an
+  ordinary job whose time happens to end so is harmless."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
@@ -67,7 +67,7 @@
 
 (defn- find-own!
   "A future of the entry of the job that was added at `revision`, or of nil if somebody has taken, replaced, rescheduled
-  or cancelled it. It is `:shared?` if another transaction relies on it."
+  or cancelled it. It is `:shared?` if another put relies on it."
   ^Answer [{:keys [queue opts dues]} revision]
   (futures/then (find-job! queue (:id opts revision))
                 (fn [{:keys [due-ms] :as job}]
@@ -134,16 +134,16 @@
 
 (defn- secure!
   "After a put has found its id in use, makes sure that the job stays. Returns a future of the latest enqueue's result."
-  ^Answer [{:keys [queue opts] :as put} result]
+  ^Answer [queue id result enqueue-again!]
   (futures/iterate! (fn [{:keys [status] :as result}]
                       (if (= :added status)
                         (futures/done (reduced result))
-                        (futures/then (find-job! queue (:id opts))
+                        (futures/then (find-job! queue id)
                                       (fn [{:keys [place due-ms] :as job}]
                                         (cond
-                                          ;; It was rolled back, or has run without seeing this transaction.
+                                          ;; It was rolled back, or has run without seeing what led to this put.
                                           (nil? job)
-                                          (store! (update put :opts dissoc :while))
+                                          (enqueue-again!)
 
                                           (and due-ms (== mark (rem (long due-ms) mark-period)))
                                           (futures/then (write-if-unchanged!
@@ -156,10 +156,12 @@
 
 (defn- prepare!
   "Blocks. `scope` has the program's future, whose failure is the program's to handle if it has asked for it."
-  [{:keys [queue stored] :as put} scope]
+  [{:keys [queue opts stored] :as put} scope]
   (let [turn     (Answer.)
         [before] (reset-vals! stored turn)
-        secured  (futures/handle before (fn [result failure] (when-not failure (secure! put result))))]
+        again!   #(store! (update put :opts dissoc :while))
+        secured  (futures/handle before (fn [result failure]
+                                          (when-not failure (secure! queue (:id opts) result again!))))]
     (futures/on-complete! secured (fn [result _] (if result (.complete turn result) (futures/relay! before turn))))
     (when-let [^Throwable failure (or (scopes/end! scope) (.join (futures/handle secured (fn [_ failure] failure))))]
       (throw (IllegalStateException. (str "The transaction is rolled back, because its job could not be put on the"
@@ -207,6 +209,22 @@
   (when-let [outer (OuterTransaction/current)]
     (when-not (transaction/running-here)
       outer)))
+
+(defn put-outside!
+  "Enqueues a job outside any transaction: `(enqueue! f)` returns a future of `(f offer)`. Returns a future of
+  `(view offer)`. Only a JVM that has such transactions pays for the read after a duplicate."
+  ^Answer [queue {:keys [id replace? successor?]} enqueue! view]
+  (if (and (some? id) (not replace?) (not successor?) (OuterTransaction/isPossible))
+    (futures/then (enqueue! identity)
+                  (fn [offer]
+                    (futures/handle (secure! queue id offer #(enqueue! identity))
+                                    (fn [secured failure]
+                                      (cond
+                                        (nil? failure)                              (view secured)
+                                        ;; A token that may only produce cannot look at the job.
+                                        (= :raft/denied (:error (ex-data failure))) (view offer)
+                                        :else                                       (throw failure))))))
+    (enqueue! view)))
 
 (defn put!
   "Enqueues a job as part of `outer`. `(enqueue! opts more-writes f)` returns a future of `(f offer revision)`. Returns

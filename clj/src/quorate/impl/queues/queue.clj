@@ -109,7 +109,11 @@
         opts  (cond-> opts (nil? id) (dissoc :id))]
     (if-let [outer (provisional/outer-transaction)]
       (provisional/put! outer queue opts (partial append! queue value) view)
-      (scopes/begun! (append! queue value opts nil (fn [offer _] (view offer)))))))
+      (let [enqueue! (fn [f] (append! queue value opts nil (fn [offer _] (f offer))))]
+        ;; A transaction of Quorate's own has no future yet.
+        (scopes/begun! (if (transaction/running-here)
+                         (enqueue! view)
+                         (provisional/put-outside! queue opts enqueue! view)))))))
 
 (defn postponement
   "The options of release! that postpone a job. They are checked here, before the job starts to be settled."
