@@ -15,12 +15,15 @@
 (defn- store [storage]
   {:open   #(kv/open (assoc % :storage storage))
    :write! #(do (kv/put!! % :large large {:if-absent? true}) (kv/add!! % :n 1))
-   :read   #(when (= large (kv/get!! % :large)) (kv/get!! % :n))})
+   :read   #(when (= large (:value (kv/get!! % :large))) (:value (kv/get!! % :n)))})
+
+(defn- count-entries [n _entry _context]
+  [(inc (long n)) :ok])
 
 (def ^:private kinds
   {:sled    (store :sled)
    :fjall   (store :fjall)
-   :reducer {:open   #(raft/start (assoc % :reducer + :initial-state 0))
+   :reducer {:open   #(raft/start (assoc % :reducer count-entries :initial-state 0))
              :write! #(raft/submit!! % 1)
              :read   #(do (raft/sync %) (raft/state %))}})
 
@@ -46,4 +49,4 @@
               (backup/save! node saved))
             (backup/restore! saved restored)
             (with-open [^Closeable node (open (assoc config :log-directory restored))]
-              (is (eventually #(= 2 (read node)))))))))))
+              (is (eventually 20 #(= 2 (read node)))))))))))
