@@ -65,6 +65,37 @@
                                             (repeat "tcp://10.0.0.1:3000"))
                                     {}))))
 
+(deftest the-variables-of-clients-and-the-launcher-have-no-effect
+  (is (= {:config (config/from-env {}), :warnings []}
+         (environment/configuration (zipmap (map #(str "QUORATE_" %) '[SERVER SERVERS TOKEN TOKEN_FILE CA LOG CACHE JAR
+                                                                       SERVICE_HOST SERVICE_PORT])
+                                            (repeat "1"))
+                                    {}))))
+
+;; QUORATE_DATA_DIR and QUORATE_JOIN were ignored, so the server bootstrapped a second cluster.
+(deftest a-prefix-that-a-setting-lacks-prevents-startup
+  (doseq [variable (remove (some-fn environment/prefixed #(str/starts-with? % "QUORATE_")) config/variables)
+          :let     [message (str (refusal {(str "QUORATE_" variable) "hush", variable ""} {}))]]
+    (is (str/includes? message (str "QUORATE_" variable " to " variable)) variable)
+    (is (not (str/includes? message "hush"))))
+  (is (re-find #"QUORATE_CLUSTER to CLUSTER, QUORATE_DATA_DIR to DATA_DIR"
+               (str (refusal {"QUORATE_DATA_DIR" "d", "QUORATE_CLUSTER" "http://localhost:1", "JOIN" "true"} {}))))
+  (are [env given] (= {:config (config/from-env {"DATA_DIR" "d"}), :warnings []} (environment/configuration env given))
+    {"QUORATE_DATA_DIR" "e", "DATA_DIR" "d"} {}
+    {"QUORATE_DATA_DIR" "e"}                 {"DATA_DIR" "d"}
+    {"QUORATE_CLUSTER" "e", "DATA_DIR" "d"}  {"CLUSTER" ""}
+    {"QUORATE_JOIN" " ", "DATA_DIR" "d"}     {}))
+
+(deftest a-missing-prefix-is-warned-of
+  (doseq [variable (filter #(str/starts-with? % "QUORATE_") config/variables)
+          :let     [{:keys [config warnings]} (environment/configuration {(subs variable 8) "hush"} {})]]
+    (is (= (config/from-env {}) config))
+    (is (= [[true false]] (for [warning warnings] (map #(str/includes? warning %) [variable "hush"]))) variable))
+  (are [env given] (= [] (:warnings (environment/configuration env given)))
+    {"ZONE" "a", "QUORATE_ZONE" "b"} {}
+    {"ZONE" "a"}                     {"QUORATE_ZONE" "b"}
+    {"ZONE" ""}                      {}))
+
 (deftest every-variable-since-0-2-0-has-a-prefixed-name
   (is (= #{"CLUSTER" "COMMAND_TIMEOUT_MS" "DATA_DIR" "HOST" "HTTP_BODY_BYTES" "HTTP_BODY_MS" "HTTP_CONNECTIONS"
            "HTTP_HEADER_BYTES" "HTTP_HEADER_MS" "HTTP_IDLE_MS" "HTTP_SEND_MS" "INSECURE" "JOIN" "PORT" "RAFT_PORT"

@@ -2,7 +2,8 @@
   "Reads the configuration from an environment that the server shares with other programs.
 
   Most variables also have a name with the prefix QUORATE_, which takes precedence and must be valid.
-  An invalid value under the plain name probably belongs to another program, so it is ignored where that is safe."
+  An invalid value under the plain name probably belongs to another program, so it is ignored where that is safe.
+  The prefix shows that a variable is meant for Quorate, so it is refused on a setting that does not take it."
   (:require [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.ring.config :as config]
@@ -32,13 +33,36 @@
     true))
 
 (defn- prefixed-values
-  "Kubernetes sets QUORATE_CLIENT_PORT to a URL if there is a Service named quorate-client."
-  [env]
-  (into {} (for [variable prefixed
+  "The values that `env` has for `variables` with the prefix. Kubernetes sets QUORATE_PORT to a URL for a Service named
+  quorate, QUORATE_CLIENT_PORT for quorate-client, and so on."
+  [env variables]
+  (into {} (for [variable variables
                  :let     [value (get env (str "QUORATE_" variable))]
                  :when    (not (or (str/blank? value)
-                                   (and (= "CLIENT_PORT" variable) (re-find #"^(?:tcp|udp|sctp)://" value))))]
+                                   (and (str/ends-with? variable "PORT") (re-find #"^(?:tcp|udp|sctp)://" value))))]
              [variable value])))
+
+(defn- unset
+  "The variables that have no value, in order."
+  [env given]
+  (sort (filter #(and (str/blank? (get env %)) (not (contains? given %))) config/variables)))
+
+(defn- check-surplus-prefixes
+  "Without its DATA_DIR, JOIN or CLUSTER, a server would bootstrap a second cluster."
+  [env given]
+  (when-let [meant (seq (sort (keys (prefixed-values env (remove prefixed (unset env given))))))]
+    (settings/refuse "Not every setting takes the prefix QUORATE_; rename "
+                     (str/join ", " (map #(str "QUORATE_" % " to " %) meant)) ", or unset "
+                     (if (next meant) "those that belong" "it if it belongs") " to another program.")))
+
+(defn- missing-prefixes
+  "Only warnings, because names such as ZONE are common."
+  [env given]
+  (for [variable (unset env given)
+        :let     [[_ plain] (re-matches #"QUORATE_(.+)" variable)]
+        :when    (and plain (not (str/blank? (get env plain))))]
+    (str "Warning: ignoring " plain ", which may belong to another program. If it is meant for Quorate, name it "
+         variable ".")))
 
 (defn- without-invalid
   "The `:config` of `variables`, and the errors of those in `optional` that it has `:ignored`."
@@ -63,7 +87,8 @@
   "The `:config` that the environment `env` and the variables `given` as flags or in files describe, and `:warnings`
   about what it ignores. Throws like [[config/from-env]]."
   [env given]
-  (let [own       (apply dissoc (prefixed-values env) (keys given))
+  (check-surplus-prefixes env given)
+  (let [own       (apply dissoc (prefixed-values env prefixed) (keys given))
         variables (merge (into {} env) own given)
         optional  (apply disj lenient (concat (keys own) (keys given)))]
     (try
@@ -73,7 +98,7 @@
                 :let  [{:keys [variable]} (ex-data error)]
                 :when (not (safe-to-ignore? variable (variables variable) facts))]
           (throw error))
-        {:config config, :warnings (mapv warning ignored)})
+        {:config config, :warnings (into (mapv warning ignored) (missing-prefixes env given))})
       (catch ExceptionInfo e
         (let [variable (re-find #"^[A-Z_]+(?= )" (ex-message e))]
           (throw (if (contains? own variable) (ex-info (str "QUORATE_" (ex-message e)) (ex-data e)) e)))))))
