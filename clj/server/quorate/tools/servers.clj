@@ -7,7 +7,7 @@
             [quorate.common.header-text :as header-text]
             [quorate.tools.answers :refer [stop warn]])
   (:import (clojure.lang ExceptionInfo)
-           (java.io IOException)
+           (java.io File IOException)
            (javax.net.ssl SSLContext)))
 
 (set! *warn-on-reflection* true)
@@ -43,7 +43,12 @@
 
         :else (doto token (->> (warn-of-wrapping source)))))
 
-(defn- file-token [^String file]
+(defn- file-token
+  "A name that leads to no file is never shown: it may be the token."
+  [^String file]
+  (when-not (.exists (File. file))
+    (stop 2 "The token file cannot be read: there is no such file, or its directory is inaccessible. Check "
+          "--token-file or QUORATE_TOKEN_FILE; the token itself belongs in QUORATE_TOKEN."))
   (try
     (checked-token file (str/trim (files/text file)))
     (catch IOException e

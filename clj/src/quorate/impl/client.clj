@@ -19,11 +19,13 @@
   [[connecting/await!]]; then nothing of it is left."
   [config]
   (let [config      (client-config/checked config)
+        rest-ms     (connecting/await-token-file! config)
         handle      (engine/open (client-config/for-engine config))
         supplier    (token-supplier/supplier config handle)
         config      (dissoc config :token)
         [leader rt] (try
-                      [(connecting/await! handle (:connect-timeout-ms config) #(token-supplier/ask! supplier config))
+                      [(connecting/await! handle (:connect-timeout-ms config) rest-ms
+                                          #(token-supplier/ask! supplier config))
                        (runtime/create config handle (extension supplier))]
                       (catch Throwable t
                         (token-supplier/close! supplier)

@@ -61,6 +61,12 @@
            (let [message (failure url "keys" "--token-file" file)]
              (is (and (re-find pattern message) (not (str/includes? message api/admin))) message))))))))
 
+(deftest a-token-in-place-of-its-file-is-not-shown
+  (doseq [secret ["hush-0123456789abcdef" "hush/0123456789+abc=" (.repeat "hush" 100)]
+          :let   [message (failure "localhost:1" "keys" "--token-file" secret)]]
+    (is (re-find #"^2 .*no such file.*QUORATE_TOKEN\b" message))
+    (is (not (str/includes? message "hush")))))
+
 (deftest add-gives-the-new-member-a-client-port
   (doseq [[host variables place expected]
           [["localhost" {} [] " --port 3002 --client-port 7002"]

@@ -60,7 +60,8 @@
   (with-open [cluster (qt/cluster 1 with-tokens)]
     (let [file (io/file (:directory cluster) "token")]
       (is (re-find #"token file .* cannot be read"
-                   (:message (failure (qt/client cluster {:token-file file, :connect-timeout-ms 5000})))))
+                   (:message (failure (qt/client cluster {:token-file         (:directory cluster)
+                                                          :connect-timeout-ms 5000})))))
       (is (= [:raft/config :token-file]
              ((juxt :error :key) (failure (qt/client cluster {:token-file file, :token "t"})))))
       (create! cluster "old" "hush-old")
@@ -70,6 +71,20 @@
           (spit file "hush-configured\n")
           (revoke! cluster "old" client)
           (is (:succeeded? (kv/put!! client :k 1 {:while grant}))))))))
+
+(deftest a-token-in-place-of-its-file-is-not-shown
+  (with-open [cluster (qt/cluster 1 with-tokens)]
+    (let [thrown (failure (qt/client cluster {:token-file "hush-configured", :connect-timeout-ms 500}))]
+      (is (= :raft/unavailable (:error thrown)))
+      (is (re-find #"no such file.*:token\b" (:message thrown)))
+      (is (not (str/includes? (pr-str thrown) "hush"))))
+    (testing "a file that comes late is awaited"
+      (let [file   (io/file (:directory cluster) "token")
+            client (future (qt/client cluster {:token-file file, :connect-timeout-ms 60000}))]
+        (is (= :waiting (deref client 300 :waiting)))
+        (spit file "hush-configured")
+        (with-open [^Closeable client @client]
+          (is (:succeeded? (kv/put!! client :k 1))))))))
 
 (deftest a-client-discovers-the-server-that-replaces-its-only-one
   (clusters/with-directory

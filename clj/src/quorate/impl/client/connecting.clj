@@ -1,7 +1,8 @@
 (ns quorate.impl.client.connecting
   "Waits for a client's first connection. A runtime needs the cluster's routing table, so there is none yet, and the
   calling thread polls the engine itself."
-  (:require [quorate.impl.codec.abi :as abi]
+  (:require [clojure.java.io :as io]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
@@ -41,12 +42,36 @@
           (neg? n) (recur (polling/fresh-buffer handle abi/queue-events (- n)))
           :else    (recur buffer))))))
 
+(defn- countdown
+  "A function that returns how many of `ms` are left."
+  [^long ms]
+  (let [start (System/nanoTime)]
+    #(- ms (quot (- (System/nanoTime) start) 1000000))))
+
+(defn- pause-or-give-up! [timeout-ms left-ms why]
+  (if (< poll-ms (long (left-ms)))
+    (Thread/sleep poll-ms)
+    (throw (errors/error :raft/unavailable
+                         (str "Could not connect within " timeout-ms " ms (:connect-timeout-ms). " why)
+                         {:operation :connect}))))
+
+(defn await-token-file!
+  "Blocks until the `:token-file` exists, if there is one, and returns the milliseconds that are left. Throws like
+  [[await!]]. The engine would log and report a name that leads to no file, but that may be the token."
+  [{:keys [token-file connect-timeout-ms]}]
+  (let [left-ms (countdown connect-timeout-ms)]
+    (while (and token-file (not (.exists (io/file token-file))))
+      (pause-or-give-up! connect-timeout-ms left-ms
+                         (str "The token file cannot be read: there is no such file, or its directory is inaccessible. "
+                              "Check :token-file; the token itself belongs in :token.")))
+    (left-ms)))
+
 (defn await!
   "Blocks until the client `handle` is connected. Returns its latest leader event, or nil. Throws InterruptedException,
-  a permanent failure, or ex-info `:raft/unavailable` after `timeout-ms`. Calls `token-wanted!` if the engine asks."
-  [handle ^long timeout-ms token-wanted!]
-  (let [start   (System/nanoTime)
-        left-ms #(- timeout-ms (quot (- (System/nanoTime) start) 1000000))
+  a permanent failure, or ex-info `:raft/unavailable` after `rest-ms`, which remain of `timeout-ms`. Calls
+  `token-wanted!` if the engine asks."
+  [handle timeout-ms rest-ms token-wanted!]
+  (let [left-ms (countdown rest-ms)
         leader  (volatile! nil)]
     (loop []
       (let [[code message] (barrier! handle (-> (long (left-ms)) (min abi/timeout-ms-max) (max 1)) leader
@@ -58,14 +83,9 @@
           (not (#{:raft/unavailable :raft/command-timeout :raft/overloaded} (abi/error-keywords code)))
           (throw (errors/from-code code message {:operation :connect}))
 
-          (< poll-ms (long (left-ms)))
-          (do (Thread/sleep poll-ms)
-              (recur))
-
           :else
-          (throw (errors/error :raft/unavailable
-                               (str "Could not connect within " timeout-ms " ms (:connect-timeout-ms). " message)
-                               {:operation :connect})))))))
+          (do (pause-or-give-up! timeout-ms left-ms message)
+              (recur)))))))
 
 (defn abandon!
   "Closes a client that has no runtime. The library frees a session only once its queue has been drained."
