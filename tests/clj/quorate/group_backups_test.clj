@@ -77,6 +77,25 @@
         (is (re-find #"^3 .*the group \"orders\" cannot be saved.*does not run"
                      (cli/failure url "backup" (io/file root "second"))))))))
 
+(deftest an-export-names-the-groups-that-it-leaves-out
+  (in-directory [root]
+    (let [[file saved] (map #(io/file root %) ["backup" "saved"])
+          export       #(apply cli/failure "localhost:1" "export" "--from" file %&)]
+      (with-open [store (open (io/file root "store") nil)]
+        (fill! store)
+        (backup/save! store file))
+      (is (re-find #"^0 .*groups \"orders\", \"stock\".*quorate restore" (export "--output" saved)))
+      (is (re-find #"(?s)^1 .*\"stock\".*No keys" (export "none/" "--output" saved)))
+      (with-open [^Closeable node (raft/start (assoc orders :this-server "a", :servers ["a"], :log-level :error
+                                                     :log-directory (io/file root "reducer")
+                                                     :default-command-timeout 60000))]
+        (raft/submit!! node 1)
+        (backup/save! node file)
+        (is (re-find #"^1 .*state of a reducer.*quorate restore" (export)))
+        (start-groups node)
+        (backup/save! node file)
+        (is (re-find #"(?s)^1 .*state of a reducer.*\"stock\"" (export)))))))
+
 (deftest a-group-that-cannot-be-saved-fails-the-backup
   (in-directory [root]
     (clusters/with-nodes ["a" "b"] #(kv/open (assoc % :log-directory (io/file root (:this-server %)))) kv/close

@@ -16,6 +16,8 @@
    "load.clj"                  "removes a final period"
    "tools/entries.clj"         "removes a final period"
    "ring/config/environment.clj" "hides the quoted value of a variable, and prefixes its name"
+   "ring/config/flags.clj"     "clojure.edn's errors have no data, and may quote a secret"
+   "cli/imports.clj"           "renumbers the line in a server's refusal, which is plain text in every release"
    "load/options.clj"          "tools.cli's errors have no data"
    "common/connection.clj"     "the JDK has no exception type for a wrong host name"})
 

@@ -6,6 +6,7 @@
             [quorate.cli.failover :as failover]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests]
+            [quorate.spi.backup-files :as backup-files]
             [quorate.spi.directories :as directories]
             [quorate.tools.answers :as answers :refer [refusing say stop]]
             [quorate.tools.http :as http]
@@ -73,6 +74,8 @@
            (stop 1 "Writing " file " failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))))
 
 (defn- to-file! [context file]
+  (when (and (.isFile (io/file file)) (pos? (.length (io/file file))) (not (backup-files/backup? file)))
+    (stop 2 file " is not a backup, or is unreadable, so it is not replaced; choose another file, or delete it first."))
   (let [{:keys [disputed?]} (take-backup! context (partial write-file! file))]
     (summary file (.length (io/file file)) disputed?)))
 

@@ -65,24 +65,38 @@
             (pages keyspace prefix)))
     @counts))
 
+(defn- worth-keeping?
+  "Whether the file at `path` has more than an export without keys."
+  [path]
+  (let [size    (.length (io/file path))
+        nothing (str marks/header "\n" marks/end "\n")]
+    (and (pos? size) (not (and (= size (count nothing)) (= nothing (slurp (io/file path))))))))
+
 (defn- replace-file! [path f]
   (when-not (output-files/replaceable? path)
     (stop 1 "--output must be a regular file in an existing directory, not " (pr-str path) "."))
-  (output-files/replace! path {:private? true} f))
+  (output-files/replace! path {:private? true}
+                         #(let [counts (f %)]
+                            (when (and (zero? (long (:exported counts))) (worth-keeping? path))
+                              (stop 1 "No keys were found, so " path " is unchanged. Check the prefix and --keys; to "
+                                    "save an empty export, delete the file first."))
+                            counts)))
 
 (defn- export! [{{file "--output"} :options, :as context} prefix reading]
-  (let [label  (when (or file (not (terminal/terminal? 1))) "Exporting")
-        copy!  (fn [write-line! report!]
-                 (reading (progress/wanted report!) #(write-entries! context % prefix write-line! report!)))
-        write! (fn [out] (with-marks out #(progress/showing label (partial copy! %))))
-        counts (if file
-                 (replace-file! file write!)
-                 (answers/explaining (constantly "The export is incomplete.") #(write! *out*)))]
-    (run! answers/warn (lines/omissions counts))
-    (let [summary (str "Exported " (tables/amount (:exported counts) "key")
-                       (some->> (:revision counts) (str " as of revision ")))]
-      (cond file               (say context (assoc counts :file file) (str summary " to " file "."))
-            (:revision counts) (answers/warn (str summary "."))))))
+  (let [label   (when (or file (not (terminal/terminal? 1))) "Exporting")
+        copy!   (fn [write-line! report!]
+                  (reading (progress/wanted report!) #(write-entries! context % prefix write-line! report!)))
+        write!  (fn [out]
+                  (let [counts (with-marks out #(progress/showing label (partial copy! %)))]
+                    (run! answers/warn (lines/omissions counts))
+                    counts))
+        counts  (if file
+                  (replace-file! file write!)
+                  (answers/explaining (constantly "The export is incomplete.") #(write! *out*)))
+        summary (str "Exported " (tables/amount (:exported counts) "key")
+                     (some->> (:revision counts) (str " as of revision ")))]
+    (cond file               (say context (assoc counts :file file) (str summary " to " file "."))
+          (:revision counts) (answers/warn (str summary ".")))))
 
 (defn- export-backup!
   "Its namespaces are loaded on demand, because they bring the native library with them."

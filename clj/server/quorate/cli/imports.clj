@@ -18,7 +18,8 @@
             [quorate.tools.keys :as keys]
             [quorate.tools.separator :as separator]
             [quorate.tools.servers :as servers])
-  (:import (java.io ByteArrayOutputStream FileInputStream FileOutputStream InputStream)
+  (:import (clojure.lang ExceptionInfo)
+           (java.io ByteArrayOutputStream FileInputStream FileOutputStream InputStream)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)))
 
@@ -96,11 +97,16 @@
     (let [text (input/utf-8 in)]
       (contains? #{10 13} (some-> (last (take-while some? (repeatedly #(chunks/read-some text)))) last long)))))
 
+(defn- check-edn! [{:keys [number entry]}]
+  (when-let [problem (entries/edn-problem entry)]
+    (stop 1 "Line " number " " problem ".")))
+
 (defn- check-strictly!
   "Ends the command unless all of `file` can be imported, and it shows no sign of being cut."
   [file read!]
   (let [counts   (atom {})
-        findings (read! "Checking" #(swap! counts update (or (lines/omitted-as (:entry %)) :keys) (fnil inc 0)))
+        findings (read! "Checking" #(do (check-edn! %)
+                                        (swap! counts update (or (lines/omitted-as (:entry %)) :keys) (fnil inc 0))))
         problems (concat (lines/omissions @counts) (some-> findings dumps/gaps))]
     (cond (seq problems)
           (stop 1 (str/join "\n" problems) "\nTo import the other keys, omit --strict.")
@@ -121,7 +127,7 @@
         checked  (fn [file options]
                    (let [read! (fn [label each] (with-input file options nil #(each-record! context label each %)))]
                      (answers/explaining (constantly "Nothing was imported.")
-                                         #(if strict? (check-strictly! file read!) (read! "Checking" (constantly nil))))
+                                         #(if strict? (check-strictly! file read!) (read! "Checking" check-edn!)))
                      (f read!)))]
     (if (and strict? (not regular?))
       (with-open [stream (open file)]
@@ -134,11 +140,23 @@
                 stream (with-copy stream #(checked % (assoc options :format (or dump "jsonl"), :skip 0)))
                 :else  (f #(each-record! context %1 %2 opened))))))))
 
+(defn- position [{:keys [unit number] :or {unit "line"}}]
+  (str unit " " number))
+
+(defn- renumbered
+  "The server's `message` about a line of the batch `records`, with that line's position in the input."
+  [message records]
+  (str/replace-first message #"^Line (\d{1,9})(?=: )"
+                     (fn [[whole n]] (or (some-> (nth records (dec (long (parse-long n))) nil) position str/capitalize)
+                                         whole))))
+
 (defn- post [context records]
   (let [body (ByteArrayOutputStream.)]
     (run! #(.writeBytes body (:octets %)) records)
-    (requests/ask context "POST" (http/target "/_keys" {:keys (get (:entry (first records)) "keys")})
-                  {:body (.toByteArray body), :type "application/x-ndjson", :repeat? true, :also 413})))
+    (try (requests/ask context "POST" (http/target "/_keys" {:keys (get (:entry (first records)) "keys")})
+                       {:body (.toByteArray body), :type "application/x-ndjson", :repeat? true, :also 413})
+         (catch ExceptionInfo e
+           (stop (or (answers/status-of e) (throw e)) (renumbered (ex-message e) records))))))
 
 (defn- put! [context entry]
   (let [{:keys [target] :as request} (entries/put-request entry)]
@@ -156,16 +174,15 @@
             more                        (transduce (map #(write-batch! context %)) +
                                                    (split-at (quot (count records) 2) records))
             (entry "key")               (put! context entry)
-            :else                       (stop 1 (requests/sentence answer))))))
+            :else                       (stop 1 (renumbered (requests/sentence answer) records))))))
 
 (def ^:private empty-batch {:records [], :size 0})
 
 (defn- flush-batch! [context counts {:keys [records]}]
   (when (seq records)
-    (let [position (fn [{:keys [unit number] :or {unit "line"}}] (str unit " " number))
-          expired  (long (answers/explaining #(str "This concerns the batch from " (position (first records)) " to "
-                                                   (position (peek records)) ", which may be partly written.")
-                                             #(write-batch! context records)))]
+    (let [expired (long (answers/explaining #(str "This concerns the batch from " (position (first records)) " to "
+                                                  (position (peek records)) ", which may be partly written.")
+                                            #(write-batch! context records)))]
       (swap! counts update :imported + (- (count records) expired))
       (when (pos? expired)
         (swap! counts update :expired (fnil + 0) expired))))

@@ -1,11 +1,13 @@
 (ns quorate.tools.entries
   "An entry is a line of `POST /_keys` as a map with string keys, plus its keyspace under \"keys\" unless that is raw.
   A record is a line `:number` with either an `:entry` or a `:problem`, a phrase that follows \"Line N\"."
-  (:require [clojure.string :as str]
+  (:require [clojure.edn :as edn]
+            [clojure.string :as str]
             [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
             [quorate.tools.keys :as keys])
   (:import (clojure.lang ExceptionInfo)
+           (java.io PushbackReader StringReader)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException StandardCharsets)
            (java.util Base64)))
@@ -23,12 +25,17 @@
   [& phrase]
   (throw (ex-info (apply str phrase) {::problem? true})))
 
+(defn phrase
+  "The message of `e` as the end of a problem."
+  [e]
+  (str/replace (str (ex-message e)) #"\.$" ""))
+
 (defn problem
   "The phrase for what [[reject]] or `quorate.ring.json` threw; nil for any other exception."
   [e]
   (let [{::keys [problem?], :keys [error]} (ex-data e)]
     (when (or problem? error)
-      (str (when-not problem? "is invalid. ") (str/replace (ex-message e) #"\.$" "")))))
+      (str (when-not problem? "is invalid. ") (phrase e)))))
 
 (defn text-of
   "`octets` as text; nil if they are not UTF-8."
@@ -81,6 +88,23 @@
     {:number number, :entry (checked (parse) default-keyspace)}
     (catch ExceptionInfo e
       {:number number, :problem (or (problem e) (throw e))})))
+
+(defn- syntax-problem
+  "What a tag means is left to the server, so this refuses nothing that it would accept."
+  [what text]
+  (let [in     (PushbackReader. (StringReader. text))
+        opaque (fn [& _] (Object.))
+        end?   #(identical? in (edn/read {:readers {'inst opaque, 'uuid opaque}, :default opaque, :eof in} in))]
+    (try (when (or (end?) (not (end?)))
+           (str "must have exactly one EDN value as its " what))
+         (catch RuntimeException e (str "has invalid EDN in its " what ": " (phrase e)))
+         (catch StackOverflowError _ (str "has EDN in its " what " that is nested too deeply")))))
+
+(defn edn-problem
+  "The phrase for malformed EDN in an entry, or nil. A [[record]] is not checked for that, since the server does it."
+  [{keyspace "keys", k "key", value "edn"}]
+  (or (when (and k (= "edn" keyspace)) (syntax-problem "key" k))
+      (some->> value (syntax-problem "value"))))
 
 (defn put-request
   "The `:target`, `:type` and `:body` of the PUT for an entry that has a \"key\"."

@@ -52,7 +52,10 @@
   (re-find #"^\s*\{\s*[\"'][^\"']*[\"']\s*:" line))
 
 (defn- wrong-container [text line]
-  (cond (re-find #"^(?:\x1f\uFFFD|PK\x03\x04|\(\uFFFD/\uFFFD|\uFFFD7zXZ|BZh\d1AY|\x00)" line)
+  (cond (re-find #"(?s)^quorsnap.\x00" text)
+        "begins a backup; use quorate restore, or read its keys with quorate export --from"
+
+        (re-find #"^(?:\x1f\uFFFD|PK\x03\x04|\(\uFFFD/\uFFFD|\uFFFD7zXZ|BZh\d1AY|\x00)" line)
         "is not text; unpack the file, or save it as CSV in UTF-8"
 
         (re-find #"^\s*(?:\[\s*\{|[\[{][ \t]*[\r\n])" text)
@@ -159,8 +162,7 @@
        nil
        (catch ExceptionInfo e
          (reset! state :unknown)
-         {:number  number
-          :problem (str "shows that the input is not whole. " (str/replace (ex-message e) #"\.$" ""))})))
+         {:number number, :problem (str "shows that the input is not whole. " (entries/phrase e))})))
 
 (defn- json-records [stream {:keys [skip keyspace]}]
   (let [reader  (line-reader/open (with-line-feeds stream) entries/record-bytes-max)

@@ -1,6 +1,6 @@
 (ns quorate.spi.backup-files
-  "What `quorate export` needs for its output file. Unlike `quorate.spi.directories`, this does not load the native
-  library."
+  "What `quorate export` and `backup` need for their output files. Unlike `quorate.spi.directories`, this does not load
+  the native library."
   (:require [clojure.java.io :as io]
             [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.machine.gzip :as gzip]

@@ -19,6 +19,11 @@
   [file options f]
   (archive/read-backup file options f))
 
+(defn backup-contents
+  "`{:groups :store?}` for the backup `file`, or nil if it is damaged; see [[backup-files/contents]]."
+  [file options]
+  (backup-files/contents file options))
+
 (defn whole-backup?
   "Whether the backup `file` has its full length."
   [file]

@@ -90,6 +90,38 @@
     (output (:url (api/serve *store* :limits {:body-bytes-max 1024})) "import" *path*)
     (is (= 101 (count (str/split-lines (ok "keys")))))))
 
+(deftest a-good-export-is-not-replaced-by-mistake
+  (dotimes [_ 2]
+    (ok "export" "none/" "--output" *path*))
+  (ok "put" "k" "v")
+  (ok "export" "--output" *path*)
+  (let [good (slurp *path*)]
+    (is (re-find #"^1 No keys .* is unchanged" (failure *url* "export" "none/" "--output" *path*)))
+    (is (= good (slurp *path*)))
+    (spit *path* good)
+    (is (re-find #"^2 .* not a backup" (failure *url* "backup" *path*)))
+    (is (true? (= good (slurp *path*)))))
+  (testing "but a backup replaces an empty file, as from mktemp, and another backup"
+    (spit *path* "")
+    (dotimes [_ 2]
+      (ok "backup" *path*))))
+
+(deftest importing-a-backup-points-to-restore
+  (ok "backup" *path*)
+  (doseq [words [[] ["--strict"] ["--key-column" "k"]]]
+    (is (re-matches #"1 Line 1 begins a backup; use quorate restore[ -~\n]*"
+                    (apply failure *url* "import" *path* words)))))
+
+;; The server counts the lines of a batch.
+(deftest an-invalid-line-has-its-number-in-the-input
+  (let [lines #(str "{\"key\":\"first\",\"value\":\"1\"}\n\n{\"key\":\":a\",\"edn\":\"1\",\"keys\":\"edn\"}\n\n"
+                    "{\"keys\":\"edn\"," % "}\n")]
+    (doseq [fields ["\"key\":\"[:a\",\"edn\":\"1\"" "\"key\":\":b\",\"edn\":\"1 2\""]]
+      (is (re-find #"(?s)^1 Line 5 .*EDN.*Nothing was imported" (import! (lines fields)))))
+    (is (= "" (ok "keys")))
+    (testing "also if only the server can tell"
+      (is (re-find #"^1 Line 5: Invalid EDN" (import! (lines "\"key\":\":b\",\"edn\":\"#uuid 1\"")))))))
+
 (deftest the-loader-writes-json-lines-and-csv
   (doseq [text ["{\"key\": \":a\", \"edn\": \"[1]\", \"keys\": \"edn\"}\n{\"key\": \"b\", \"base64\": \"/w==\"}"
                 "Value;Key;TTL\r\n\"x;\"\"y\";c d;9000\r\n"]]

@@ -161,5 +161,5 @@
                (is (true? (and (< 2 (count (str/split-lines live)))
                                (= (without-ttls live) (without-ttls saved)))) (str file)))))
          (doseq [file (cons (snapshot "reducer") (:reducer backups))]
-           (is (re-find #"^1 .*not a snapshot of a key-value store"
+           (is (re-find #"^1 .*state of a reducer"
                         (failure no-server "export" "--from" file)))))))))

@@ -45,9 +45,10 @@
         (delete-tree! scratch)))))
 
 (defn verify
-  "Verifies all files. Returns `[{:part :ok? :found} ..]`, where `:found` describes the result."
-  [dir progress-fn]
-  (with-scratch nil
+  "Verifies all files. Returns `[{:part :ok? :found} ..]`, where `:found` describes the result. Temporary files go
+  into `folder`, if there is one."
+  [dir progress-fn & [folder]]
+  (with-scratch folder
     (fn [scratch]
       (let [in (wire/buffer (using dir #(progress/control % abi/op-verify (path-bytes scratch) progress-fn)))]
         (vec (repeatedly (.getInt in)

@@ -28,6 +28,15 @@
   (with-open [in (io/input-stream (io/file file))]
     (backup-format/whole? in)))
 
+(defn contents
+  "The named `:groups` in the backup `file`, and whether the node itself is a key-value `:store?`. Nil if the file is
+  damaged. The options are those of [[archive/read-backup]]."
+  [file {:keys [progress-fn folder]}]
+  (let [parts (archive/verify file progress-fn folder)]
+    (when (every? :ok? parts)
+      {:groups (into [] (keep #(second (re-matches #"(.+)/backup" (:part %)))) parts)
+       :store? (backup-format/store? (io/input-stream (io/file file)))})))
+
 (defn- check-integrity [part file progress-fn]
   (when-let [{:keys [found]} (first (remove :ok? (archive/verify part progress-fn)))]
     (throw (errors/error :raft/corrupt (str "The backup is incomplete or damaged, so " file

@@ -21,6 +21,7 @@
 (defn- ascii ^bytes [^String text] (.getBytes text StandardCharsets/US_ASCII))
 
 (def ^:private magic (ascii "quorsnap"))
+(def ^:private store-magic "Of any version; see the engine's `kv/snapshot.rs`." (ascii "QKV"))
 (def ^:private stamp-mark (ascii "taken at"))
 (def ^:private disputed-mark (ascii "\u0000disputed state\u0000"))
 (def ^:private ^:const version 1)
@@ -162,6 +163,18 @@
       (catch Throwable t
         (.close parts)
         (throw t)))))
+
+(defn store?
+  "Whether the first state in the verified backup `in` is that of a key-value store. Closes `in`."
+  [in]
+  (with-open [state (payload in)]
+    (let [start   #(ByteBuffer/wrap (Arrays/copyOf (.readNBytes state 4) 4))
+          opening (.order ^ByteBuffer (start) ByteOrder/LITTLE_ENDIAN)]
+      (or (has? opening 0 store-magic)
+          ;; If it has parts, that was the length of the first head, which the length of a piece follows.
+          (try (.skipNBytes state (+ 4 (Integer/toUnsignedLong (.getInt opening 0))))
+               (has? (start) 0 store-magic)
+               (catch EOFException _ false))))))
 
 (defn stamped
   "`{:stream :bytes}` for the snapshot of `size` bytes in `in`, as a backup taken at `time-ms`. Closing the stream
