@@ -50,11 +50,13 @@
             [quorate.impl.data.catalog :as catalog]
             [quorate.impl.data.feed :as feed]
             [quorate.impl.data.handle :as handle]
+            [quorate.impl.data.laziness :as laziness]
             [quorate.impl.data.presence :as presence]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
-            [quorate.impl.node.pumps :as pumps]))
+            [quorate.impl.node.pumps :as pumps]
+            [quorate.impl.threads.in-transaction :as in-transaction]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -80,8 +82,9 @@
 
 (defn- open [store kind k opts]
   (let [rt (node/store-runtime store)]
-    (transaction/check-outside "Opening a structure")
-    (ref/ref-to rt kind k (assoc opts :expiry (expiry opts), :timeout-ms (node/timeout-of rt opts)))))
+    (in-transaction/beside-update
+     "Opening a structure"
+     #(ref/ref-to rt kind k (assoc opts :expiry (expiry opts), :timeout-ms (node/timeout-of rt opts))))))
 
 (defn atom
   "Returns a distributed atom stored under `key`. `init` is written only if the key does not exist; a missing key reads
@@ -210,15 +213,17 @@
   (let [rt   (node/store-runtime store)
         opts (options/check! `dosync #{:timeout-ms :while :consistency} transaction-options opts)]
     (io!
-      (transaction/transact! (cache/of rt) body {:consistency (:consistency opts)
-                                                 :grant       (:while opts)
-                                                 :timeout-ms  (node/timeout-of rt opts)}))))
+      (transaction/transact! (cache/of rt) #(laziness/realized (body))
+                             {:consistency (:consistency opts)
+                              :grant       (:while opts)
+                              :timeout-ms  (node/timeout-of rt opts)}))))
 
 (defmacro dosync
   "Evaluates `body` as a transaction and returns its value. Its changes (`swap!`, `reset!` and so on) commit
   atomically. Reads come from a consistent snapshot of the cache. If that proves stale, the body runs again, even if it
   only reads or throws, so it must be free of other side effects. If `body` throws, nothing is written and the
-  exception propagates. What an update or validator saw counts as read, even if `body` catches its exception.
+  exception propagates. What an update or validator saw counts as read, even if `body` catches its exception. A lazy
+  sequence that `body` returns is realized within the transaction, also inside a vector, list or map.
 
   `store` may also be `[store opts]`:
 

@@ -188,7 +188,7 @@
 (defn take!
   "Takes the first ready job and returns a CompletableFuture of it. `@job` is its value, `(:id job)` its id, and
   `(:attempt job)` counts from 1. This process holds it until [[done!]], [[retry!]], [[dead!]] or [[release!]]. If the
-  job is closed or the process crashes first, the attempt has failed and the job is requeued at its original position.
+  job is closed first, the attempt has failed, and the job is retried after the queue's backoff; after a crash, at once.
   To stop waiting, cancel the future or interrupt a thread blocked on it. A timed deref does not stop it; the job of a
   future that is dropped unread is released after a garbage collection. `opts`:
 
@@ -227,8 +227,8 @@
   nothing. After a timeout, call it again, or close the job to keep trying in the background. `opts`: `:while` and
   `:timeout-ms`.
 
-  In a handler of [[work!]], it first waits for the writes that the handler has begun, and throws if one has failed
-  unnoticed."
+  It first waits for the writes that this thread has begun for the job, and throws if one has failed unnoticed. Those
+  are a handler's writes or, if this thread waited for its [[take!]] and held no other job, those until its next take."
   ([job] (done! job nil))
   ([job opts]
    (let [opts (options/check! `done! write-options opts)]
@@ -308,9 +308,9 @@
       :on-drained f       implies :detach-on-close?; `(f)` is called once the handlers have ended after closing, or
                           two seconds after the grace period
 
-  The work includes a future, promise, channel or lazy sequence that `f` returns; a channel fails by delivering an
-  exception. It also includes the writes that `f` began on its thread: one that fails, unless the program has asked for
-  that failure, fails the job.
+  The work includes a future, promise, channel or lazy sequence that `f` returns, also in a vector, list or set; a
+  channel fails by delivering an exception. It also includes the writes that `f` began on its thread: one that fails,
+  unless the program has asked for that failure, fails the job. Closing the job has no effect.
 
   A warning is logged for a job that has run for five minutes without :within-ms, and for a run of more than ten seconds
   that makes its schedule skip a tick.
@@ -593,11 +593,12 @@
   Consumed entries are committed every 100 ms and on close.
 
   Consuming an entry, and [[seen!]], first wait for the writes that the reading thread has begun, and throw a failure
-  that the program has not asked for. `run!` also waits for what its function returns, as [[work!]] does.
+  that the program has not asked for. Given the reader itself, `run!` also waits for what its function returns, as
+  [[work!]] does.
 
   `sequence` with a transducer, `iterator-seq` and a seq of an `eduction` read 32 elements ahead, so a strict reader
-  with auto-commit refuses them with ex-info `:raft/invalid`. With those, `pmap` and the like, turn off auto-commit and
-  pass [[seen!]] the entry.
+  with auto-commit refuses them with ex-info `:raft/invalid`. It cannot detect `partition-all`, `pmap` and the like.
+  With any of them, turn off auto-commit and pass [[seen!]] the entry.
 
   A reader that loses ownership stops delivering and stands by; without auto-commit, it first throws ex-info
   `:queues/lost` once. It always throws that after [[forget!]] or [[delete!]].

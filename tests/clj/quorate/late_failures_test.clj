@@ -17,7 +17,7 @@
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)
            (java.lang.reflect Method)
-           (java.util.concurrent CompletableFuture)
+           (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.concurrent.locks Lock)
            (quorate.java Action AsyncAction JobQueue LogReader QueueGroup WorkerPool)))
 
@@ -53,6 +53,7 @@
    :eduction        #(eduction (map fail!) [1])
    :delay           #(delay (fail!))
    :futures         #(for [_ [1 2]] (future (fail!)))
+   :eager-futures   #(mapv (fn [_] (future (fail!))) [1 2])
    :write-in-future #(future (failing-write!))})
 
 (def ^:private begun
@@ -60,6 +61,12 @@
   {:write          #(do (failing-write!) nil)
    :earlier-write  #(do (failing-write!) (kv/put!! (store) :other 1) nil)
    :stage-of-write #(do (.thenRun (failing-write!) (fn [])) nil)
+   :with-timeout   #(do (.orTimeout (failing-write!) 1 TimeUnit/MINUTES) nil)
+   :with-default   #(do (.completeOnTimeout (failing-write!) nil 1 TimeUnit/MINUTES) nil)
+   :combined       #(let [other (kv/put! (store) :other 1)]
+                      (.thenCombine other (failing-write!) vector)
+                      (.exceptionally other (fn [_]))
+                      nil)
    :commit         #(d/dosync [(store) {:while (doto (l/acquire!! (store) (unique)) (-> l/release! deref))}]
                       (q/put! (q/queue (store) :unused) 1))})
 
@@ -93,6 +100,59 @@
 (deftest a-job-that-is-taken-is-acknowledged-only-by-its-consumer
   (doseq [take! [support/next-job #(let [jobs (qa/jobs %)] (try (async/<!! jobs) (finally (async/close! jobs))))]]
     (is (= :failed (fate #(doto ^Closeable (take! %) .close))))))
+
+(deftest a-job-that-is-taken-is-not-acknowledged-ahead-of-its-writes
+  (doseq [[how work]   (dissoc begun :commit)
+          take!        [support/next-job (comp deref q/take!) #(q/take!! [(fresh) %])]
+          acknowledge! [q/done!! #(d/dosync (store) (q/done! %))]]
+    (is (= :failed (fate #(with-open [^Closeable job (take! %)]
+                            (work)
+                            (is (= :data/no-number (error-of (acknowledge! job))) how)
+                            job)))
+        how)))
+
+(deftest a-write-fails-no-other-job-that-its-thread-has-taken
+  (let [queue (fresh)
+        take! #(support/next-job (doto queue (q/put!! :job)))]
+    (testing "that was taken later, or is finished by another thread"
+      (failing-write!)
+      (is (q/done!! (take!)))
+      (let [job (take!)]
+        (failing-write!)
+        (is @(future (q/done!! job)))))
+    (testing "that is held beside others"
+      (let [[earliest & others] [(take!) (do (failing-write!) (take!)) (take!)]]
+        (failing-write!)
+        (is (= [true true :data/no-number] (conj (mapv q/done!! others) (error-of (q/done!! earliest)))))
+        (q/dead!! earliest "failed")))
+    (testing "and the next job is covered again"
+      (with-open [^Closeable job (take!)]
+        (failing-write!)
+        (is (= :data/no-number (error-of (q/done!! job))))))))
+
+;; Regression: an exception in `with-open` used up 25 attempts in half a second.
+(deftest a-job-that-is-closed-unfinished-waits-for-the-backoff
+  (let [queue (doto (fresh {:retry-ms 3600000}) (q/put!! :job))]
+    (.close (support/next-job queue))
+    (is (eventually #(= 0 (:held @queue))))
+    (is (= [[:delayed 1]] (listed queue (juxt :state :attempts))))))
+
+(deftest a-handler-s-outcome-decides-even-if-it-closes-its-job
+  (is (= :acknowledged (working #(with-open [^Closeable _ %] nil))))
+  (is (= :failed (working #(with-open [^Closeable _ %] (fail!))))))
+
+(deftest a-write-that-is-given-up-for-a-default-fails-its-job
+  (let [full (doto (fresh {:limit {:count 1}}) (q/put!! 1))]
+    (is (re-find #"its outcome is unknown"
+                 (str (working (fn [_] (.completeOnTimeout ^CompletableFuture (q/put! full 2)
+                                                           nil 1 TimeUnit/MILLISECONDS))))))))
+
+(deftest a-handler-that-acknowledges-first-can-put-into-its-own-full-queue
+  (doseq [follow! [(fn [job put!] (d/dosync (store) (q/done! job) (put!)))
+                   (fn [job put!] (q/done! job) (put!))]
+          :let [queue (doto (fresh {:limit {:count 1}}) (q/put!! 3))]]
+    (with-open [_ (q/work! queue (fn [job] (when (pos? (long @job)) (follow! job #(q/put! queue (dec (long @job)))))))]
+      (is (eventually #(= {:completed 4, :failed 0} (select-keys (q/stats queue) [:completed :failed])))))))
 
 (deftest work-that-succeeds-or-whose-failure-is-handled-completes-its-job
   (let [ran (atom [])]
@@ -160,6 +220,13 @@
           opts           (cond-> [nil] (#{:seen! :dosync} way) (conj {:auto-commit? false}))
           [how work]     (cond-> (assoc begun :throw fail!) (= :run! way) (merge returned))]
     (is (= [2 2] (resumes-at traverse opts work)) [way opts how])))
+
+(deftest a-reader-that-is-not-strict-consumes-no-entry-whose-write-failed
+  (let [log (doto (q/log (store) (unique)) (q/append!! 1) (q/append!! 2) (q/append!! 3) (q/append!! 4))]
+    (with-open [r (q/reader log :r {:strict? false})]
+      (first r)
+      (failing-write!)
+      (is (= [:data/no-number 1 2] [(error-of (first r)) (first r) (first r)])))))
 
 (deftest an-entry-whose-write-failed-can-be-skipped
   (let [log (doto (q/log (store) (unique)) (q/append!! 1) (q/append!! 2))]
@@ -286,6 +353,28 @@
     (is (= [0 true] [(l/hold-count lock) (.tryLock lock)]))
     (is (= :data/no-number (error-of @(failing-write!))))
     (is (nil? (.unlock lock)))))
+
+(deftest an-update-under-a-lock-can-open-a-structure-and-otherwise-names-the-lock
+  (let [total (d/atom (store) (unique) 1)
+        rate  (unique)
+        lock  (doto (l/lock (store) "billing") .lock)]
+    (try
+      (is (= [3 5] (repeatedly 2 (fn [] (swap! total #(+ (long %) (long @(d/atom (store) rate 2))))))))
+      (is (thrown-with-msg? IllegalStateException #"holds the lock \"billing\""
+                            (swap! total (fn [_] (kv/put!! (store) rate 1)))))
+      (is (thrown-with-msg? IllegalStateException #"d/dosync" (d/dosync (store) (d/atom (store) rate 2))))
+      (finally
+        (.unlock lock)))))
+
+;; Regression: the updates ran after the transaction, one at a time.
+(deftest a-lazy-sequence-that-a-transaction-returns-is-part-of-it
+  (doseq [wrap [identity vector #(hash-map :balances %) #(for [xs [%]] xs)]
+          :let [[from to] (repeatedly 2 #(d/atom (store) (unique) 10))
+                transfer  (fn [credit] (pr-str (d/dosync (store)
+                                                 (wrap (for [[account f] (list [from dec] [to credit])]
+                                                         (swap! account f))))))]]
+    (is (= [:test/failed 10 10] [(error-of (transfer fail!)) @from @to]))
+    (is (= [(pr-str (wrap '(9 11))) 9 11] [(transfer inc) @from @to]))))
 
 (deftest a-leader-s-writes-are-fenced-and-awaited
   (let [role    (unique)

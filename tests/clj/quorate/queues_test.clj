@@ -38,19 +38,18 @@
         (run! q/done!! taken)
         (is (= {:count 0, :bytes 0, :held 0} (select-keys @on-a [:count :bytes :held])))))))
 
-(deftest a-job-that-is-closed-before-its-end-goes-back-to-its-place
+(deftest a-job-that-is-closed-before-its-end-is-retried
   (with-store
     (fn [store]
-      (let [queue (q/queue store :closed)]
-        (run! #(q/put!! queue %) [:a :b])
+      (let [queue (q/queue store :closed {:retry-ms 1})]
+        (q/put!! queue :a)
         (with-open [job (closing (q/take!! queue))]
           (is (= :a @job)))
         (let [job (q/take!! queue)]
           (is (= [:a 2] [@job (:attempt job)]))
           (with-open [_ (closing job)]
             (q/done!! job))
-          (is (= :queues/lost (error-of (q/done!! job)))))
-        (is (= :b @(q/take!! queue)))))))
+          (is (= :queues/lost (error-of (q/done!! job)))))))))
 
 (deftest a-consumer-s-process-is-closed-and-its-jobs-are-back
   (stores/with-own ["a" "b" "c"]

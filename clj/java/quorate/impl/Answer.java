@@ -4,14 +4,15 @@ import clojure.lang.ExceptionInfo;
 import clojure.lang.IBlockingDeref;
 import clojure.lang.IDeref;
 import clojure.lang.IPending;
+import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Function;
@@ -24,10 +25,16 @@ import java.util.function.Function;
  * after it continue meanwhile.
  */
 public class Answer extends CompletableFuture<Object> implements IDeref, IBlockingDeref, IPending {
+    private static final String GIVEN_UP = "A write was given up, as by completeOnTimeout, so its outcome is unknown."
+            + " Allow it more time, or add exceptionally to it if it does not matter.";
+
     private final boolean claim;
 
-    /** For a write in a {@link Scope}, and the stages derived from it: whether the program has asked for a failure. */
-    private AtomicBoolean asked;
+    /** Shared with the stages that are derived from this future alone. Null if no write in a scope can fail it. */
+    private Asked asked;
+
+    /** For a {@link #watched} future: its value is the write's, and not one that the program has put in its place. */
+    private volatile boolean succeeded;
 
     /** An answer that is not complete yet. */
     public Answer() {
@@ -132,8 +139,12 @@ public class Answer extends CompletableFuture<Object> implements IDeref, IBlocki
     @Override
     public Object join() {
         letOthersGoOn();
-        asked();
-        return super.join();
+        try {
+            return super.join();
+        } catch (CompletionException e) {
+            asked();
+            throw e;
+        }
     }
 
     @Override
@@ -207,21 +218,151 @@ public class Answer extends CompletableFuture<Object> implements IDeref, IBlocki
     @Override
     public CompletableFuture<Object> exceptionallyCompose(Function<Throwable, ? extends CompletionStage<Object>> f) {
         asked();
-        return super.exceptionallyCompose(f);
+        Asked joint = new Asked();
+        return joining(joint, super.exceptionallyCompose(including(joint, f)));
     }
 
     @Override
     public CompletableFuture<Object> exceptionallyComposeAsync(
             Function<Throwable, ? extends CompletionStage<Object>> f) {
         asked();
-        return super.exceptionallyComposeAsync(f);
+        Asked joint = new Asked();
+        return joining(joint, super.exceptionallyComposeAsync(including(joint, f)));
     }
 
     @Override
     public CompletableFuture<Object> exceptionallyComposeAsync(
             Function<Throwable, ? extends CompletionStage<Object>> f, Executor executor) {
         asked();
-        return super.exceptionallyComposeAsync(f, executor);
+        Asked joint = new Asked();
+        return joining(joint, super.exceptionallyComposeAsync(including(joint, f), executor));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenCompose(Function<? super Object, ? extends CompletionStage<U>> f) {
+        Asked joint = new Asked();
+        return joining(joint, super.thenCompose(including(joint, f)));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenComposeAsync(Function<? super Object, ? extends CompletionStage<U>> f) {
+        Asked joint = new Asked();
+        return joining(joint, super.thenComposeAsync(including(joint, f)));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenComposeAsync(
+            Function<? super Object, ? extends CompletionStage<U>> f, Executor executor) {
+        Asked joint = new Asked();
+        return joining(joint, super.thenComposeAsync(including(joint, f), executor));
+    }
+
+    @Override
+    public <U, V> CompletableFuture<V> thenCombine(
+            CompletionStage<? extends U> other, BiFunction<? super Object, ? super U, ? extends V> f) {
+        return joining(other, super.thenCombine(other, f));
+    }
+
+    @Override
+    public <U, V> CompletableFuture<V> thenCombineAsync(
+            CompletionStage<? extends U> other, BiFunction<? super Object, ? super U, ? extends V> f) {
+        return joining(other, super.thenCombineAsync(other, f));
+    }
+
+    @Override
+    public <U, V> CompletableFuture<V> thenCombineAsync(
+            CompletionStage<? extends U> other,
+            BiFunction<? super Object, ? super U, ? extends V> f,
+            Executor executor) {
+        return joining(other, super.thenCombineAsync(other, f, executor));
+    }
+
+    @Override
+    public <U> CompletableFuture<Void> thenAcceptBoth(
+            CompletionStage<? extends U> other, BiConsumer<? super Object, ? super U> f) {
+        return joining(other, super.thenAcceptBoth(other, f));
+    }
+
+    @Override
+    public <U> CompletableFuture<Void> thenAcceptBothAsync(
+            CompletionStage<? extends U> other, BiConsumer<? super Object, ? super U> f) {
+        return joining(other, super.thenAcceptBothAsync(other, f));
+    }
+
+    @Override
+    public <U> CompletableFuture<Void> thenAcceptBothAsync(
+            CompletionStage<? extends U> other, BiConsumer<? super Object, ? super U> f, Executor executor) {
+        return joining(other, super.thenAcceptBothAsync(other, f, executor));
+    }
+
+    @Override
+    public CompletableFuture<Void> runAfterBoth(CompletionStage<?> other, Runnable f) {
+        return joining(other, super.runAfterBoth(other, f));
+    }
+
+    @Override
+    public CompletableFuture<Void> runAfterBothAsync(CompletionStage<?> other, Runnable f) {
+        return joining(other, super.runAfterBothAsync(other, f));
+    }
+
+    @Override
+    public CompletableFuture<Void> runAfterBothAsync(CompletionStage<?> other, Runnable f, Executor executor) {
+        return joining(other, super.runAfterBothAsync(other, f, executor));
+    }
+
+    private static Asked askedOf(CompletionStage<?> stage) {
+        return stage instanceof Answer answer ? answer.asked : null;
+    }
+
+    /** Like {@code f}, but {@code joint} includes the stage that it returns. */
+    private static <T, U> Function<T, CompletionStage<U>> including(
+            Asked joint, Function<? super T, ? extends CompletionStage<U>> f) {
+        Objects.requireNonNull(f);
+        return x -> {
+            CompletionStage<U> next = f.apply(x);
+            joint.include(askedOf(next));
+            return next;
+        };
+    }
+
+    private <U> CompletableFuture<U> joining(CompletionStage<?> other, CompletableFuture<U> stage) {
+        Asked joint = new Asked();
+        joint.include(askedOf(other));
+        return joining(joint, stage);
+    }
+
+    /** The stage cannot share this future's flag: asking for this failure does not ask for the other one. */
+    private <U> CompletableFuture<U> joining(Asked joint, CompletableFuture<U> stage) {
+        joint.include(asked);
+        ((Answer) (CompletableFuture<?>) stage).asked = joint;
+        return stage;
+    }
+
+    @Override
+    public CompletableFuture<Object> orTimeout(long timeout, TimeUnit unit) {
+        return asked == null ? super.orTimeout(timeout, unit) : endedBy(new Answer().orTimeout(timeout, unit));
+    }
+
+    @Override
+    public CompletableFuture<Object> completeOnTimeout(Object value, long timeout, TimeUnit unit) {
+        return asked == null
+                ? super.completeOnTimeout(value, timeout, unit)
+                : endedBy(new Answer().completeOnTimeout(value, timeout, unit));
+    }
+
+    /** The JDK cancels its timer through {@link #whenComplete}, which would count as asking for a failure. */
+    private CompletableFuture<Object> endedBy(CompletableFuture<Object> timer) {
+        super.whenComplete((_, _) -> timer.cancel(false));
+        timer.whenComplete(this::end);
+        return this;
+    }
+
+    private void end(Object value, Throwable failure) {
+        if (failure == null) {
+            complete(value);
+        } else {
+            completeExceptionally(failure);
+        }
     }
 
     /** Like {@link #handle}, for a function of Quorate's that passes a failure on. That is not asking for it. */
@@ -234,26 +375,30 @@ public class Answer extends CompletableFuture<Object> implements IDeref, IBlocki
         Answer copy = new Answer();
         // The program may cancel it, or complete it, as orTimeout does.
         copy.whenComplete((_, _) -> cancel(true));
-        copy.asked = new AtomicBoolean();
+        copy.asked = new Asked();
         whenComplete((value, failure) -> {
-            if (failure == null) {
-                copy.complete(value);
-            } else {
-                copy.completeExceptionally(failure);
-            }
+            copy.succeeded = failure == null;
+            copy.end(value, failure);
         });
         return copy;
     }
 
     void asked() {
         if (asked != null) {
-            asked.set(true);
+            asked.set();
         }
     }
 
     /** The failure of this {@link #watched} future, or null if there is none yet or the program has asked for it. */
     Throwable unaskedFailure() {
-        return !asked.get() && state() == State.FAILED ? super.exceptionNow() : null;
+        if (asked.isSet()) {
+            return null;
+        }
+        return switch (state()) {
+            case FAILED -> super.exceptionNow();
+            case SUCCESS -> succeeded ? null : new TimeoutException(GIVEN_UP);
+            case RUNNING, CANCELLED -> null;
+        };
     }
 
     /** Waits for the outcome, and leaves it to {@link #unaskedFailure}. */

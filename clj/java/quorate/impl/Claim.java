@@ -69,7 +69,7 @@ public final class Claim extends Answer {
     }
 
     private Object read(Object value) {
-        handover.used();
+        handover.read();
         return value;
     }
 

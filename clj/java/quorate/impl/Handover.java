@@ -26,6 +26,9 @@ public final class Handover {
         /** Gives back a value that the program never received. Returns false if it was no longer held. */
         boolean release(Object value);
 
+        /** Called on a thread of the program each time that it has waited for the value, or read it. */
+        void received(Object value);
+
         /** How much longer a wait that has just timed out should go on, in nanoseconds. Usually zero. */
         long graceNanos();
 
@@ -154,6 +157,18 @@ public final class Handover {
         used = true;
         if (weak != null) {
             keep(weak.get());
+        }
+    }
+
+    /** Records that this thread has read the claim. */
+    void read() {
+        Object received;
+        synchronized (this) {
+            used();
+            received = value;
+        }
+        if (received != null) {
+            owner.received(received);
         }
     }
 

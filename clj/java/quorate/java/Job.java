@@ -10,8 +10,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
 /**
- * A job claimed by this process. If it is closed unfinished, or the process dies, it returns to its position in the
- * queue.
+ * A job claimed by this process. If it is closed unfinished, or the process dies, it is retried.
  *
  * <p>The methods that finish it fail with {@link QuorateException.Reason#LOST} if the claim was lost. Inside
  * {@link KvStore#atomically} they are part of the transaction.
@@ -115,7 +114,8 @@ public final class Job<T> implements AutoCloseable {
     }
 
     /**
-     * Acknowledges the job and removes it from the queue.
+     * Acknowledges the job and removes it from the queue. First waits for the writes that this thread has begun for the
+     * job, and fails if one has failed unnoticed.
      *
      * @return a future that completes on commit
      */
@@ -200,7 +200,10 @@ public final class Job<T> implements AutoCloseable {
         return Clj.then(() -> RELEASE.invoke(inner, Option.map(due)), ended -> null);
     }
 
-    /** Returns the job to the queue, unless it is finished. The attempt counts; see {@link #release}. */
+    /**
+     * Like {@link #retry()}, unless the job is finished. Has no effect on a worker's job, which the outcome of its
+     * handler settles.
+     */
     @Override
     public void close() {
         Clj.close(inner);

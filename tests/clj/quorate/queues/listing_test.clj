@@ -129,7 +129,7 @@
   (let [queue (fresh)
         id    (q/put!! queue :x)
         error #(:error (q/job queue id))]
-    (q/configure!! queue {:attempts 3})
+    (q/configure!! queue {:attempts 3, :retry-ms 1})
     (q/retry!! (next-job queue) {:delay-ms 0})
     (is (= "A retry was requested." (error)))
     (.close ^java.io.Closeable (next-job queue))

@@ -126,7 +126,7 @@
   (let [defaults (q/queue store :defaults)]
     (q/put!! defaults 1)
     (q/retry!! (take-job! defaults))
-    (dotimes [_ 24] (.close (take-job! defaults)))
+    (dotimes [_ 24] (q/retry!! (take-job! defaults) {:delay-ms 0}))
     (await! "a dead letter" #(do (q/take!! defaults {:timeout-ms 100}) (pos? (long (:dead @defaults)))))))
 
 (defn- backlog!

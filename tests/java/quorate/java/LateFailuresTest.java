@@ -1,6 +1,7 @@
 package quorate.java;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static quorate.java.Failures.assertFails;
@@ -8,10 +9,12 @@ import static quorate.java.Failures.reasonOf;
 import static quorate.java.Fixtures.clojure;
 import static quorate.java.Fixtures.until;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.function.Function;
@@ -48,6 +51,8 @@ class LateFailuresTest {
                 "refused at once", () -> store.put("large", TOO_LARGE),
                 "refused by the cluster", () -> store.add("text", 1),
                 "with a stage", () -> store.add("text", 1).thenRun(() -> {}),
+                "with a timeout", () -> store.add("text", 1).orTimeout(1, TimeUnit.MINUTES),
+                "with a default", () -> store.add("text", 1).completeOnTimeout(null, 1, TimeUnit.MINUTES),
                 "of shared data", () -> value.update(n -> n + 1),
                 "with a condition", () -> value.compareAndSet(0L, 1L));
     }
@@ -91,6 +96,70 @@ class LateFailuresTest {
             assertEquals(all, completions(_ -> CompletableFuture.completedFuture(reasonOf(write.get()))), how);
         });
         assertEquals(all, completions(_ -> store.value("same", Codec.text(), "a").compareAndSet("b", "c")));
+    }
+
+    @Test
+    void aFailureIsHandledThroughAStageThatJoinsItsWrite() {
+        List<Function<CompletableFuture<?>, CompletableFuture<?>>> stages = List.of(
+                write -> store.get("text").thenCompose(_ -> write),
+                write -> store.add("count", 1).thenComposeAsync(_ -> write).thenRun(() -> {}),
+                write -> store.add("text", 1).thenApply(_ -> "").exceptionallyCompose(_ -> write.thenApply(_ -> "")),
+                write -> store.add("count", 1).thenCombine(write, (_, _) -> 1),
+                write -> store.get("text").thenAcceptBoth(write, (_, _) -> {}),
+                write -> store.get("text").runAfterBothAsync(write, () -> {}));
+        for (var stage : stages) {
+            Supplier<CompletableFuture<?>> joined = () -> stage.apply(store.add("text", 1));
+            String which = "stage " + stages.indexOf(stage);
+            assertTrue(completes(queue -> queue.work(1, _ -> reasonOf(joined.get()))), which);
+            assertTrue(completes(queue -> queue.work(1, _ -> joined.get().exceptionally(_ -> null).join())), which);
+            assertFalse(completes(queue -> queue.work(1, _ -> joined.get())), which);
+        }
+    }
+
+    @Test
+    void theErrorSaysWhatAllOfNeeds() {
+        Lock lock = store.lock(unique());
+        lock.lock();
+        CompletableFuture.allOf(store.add("text", 1)).exceptionally(_ -> null).join();
+        String message = assertThrows(QuorateException.class, lock::unlock).getMessage();
+        assertTrue(message.contains("allOf"), message);
+        lock.lock();
+        CompletableFuture.allOf(store.add("text", 1).exceptionally(_ -> null)).join();
+        lock.unlock();
+    }
+
+    @Test
+    void aTakenJobIsNotDoneAheadOfItsWrites() {
+        failingWrites().forEach((how, write) -> {
+            JobQueue<String> queue = store.queue(unique(), Codec.text());
+            List.of("taken", "polled").forEach(job -> queue.put(job).join());
+            List<Supplier<Job<String>>> takes = List.of(
+                    () -> queue.take().join(), () -> queue.poll(Duration.ofMinutes(1)).join().orElseThrow());
+            for (var take : takes) {
+                try (Job<String> job = take.get()) {
+                    write.get();
+                    assertThrows(RuntimeException.class, () -> job.done().join(), how);
+                }
+            }
+            assertEquals(0, queue.stats().completed(), how);
+        });
+    }
+
+    @Test
+    void aWorkerMayCloseItsJob() {
+        assertTrue(completes(queue -> queue.work(1, Job::close)));
+    }
+
+    @Test
+    void anUpdateUnderALockCanOpenAStructure() {
+        SharedMap<Long> map = store.map(unique(), Codec.number());
+        Lock lock = store.lock(unique());
+        lock.lock();
+        try {
+            assertEquals(1, map.compute("key", (_, _) -> store.counter("rate").get() + 1));
+        } finally {
+            lock.unlock();
+        }
     }
 
     @Test

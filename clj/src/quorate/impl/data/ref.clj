@@ -18,6 +18,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
+            [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.scopes :as scopes])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
@@ -84,13 +85,15 @@
   [cache view source! f check timeout-ms]
   (let [check-cluster (notices/same-cluster (.-rt ^Cache cache))
         source!       #(let [source (source!)] (check-cluster) source)
+        holds         (scopes/holds (.-rt ^Cache cache))
+        update!       #(transaction/change! (transaction/running-here) (source!) f check)
         ;; The pipeline's commands combine the updates of several threads, so they cannot carry one thread's locks.
-        made          (if (scopes/holds (.-rt ^Cache cache))
+        made          (if holds
                         :transact
                         (pipeline/change! cache source! f check timeout-ms))]
     (if (= :transact made)
       (mapv #(view/plain view %)
-            (transaction/transact! cache #(transaction/change! (transaction/running-here) (source!) f check)
+            (transaction/transact! cache #(in-transaction/as-update holds update!)
                                    {:consistency :linearizable, :timeout-ms timeout-ms}))
       made)))
 

@@ -56,6 +56,8 @@
   "Throws unless the transaction `t` runs on the store `rt`."
   [^Transaction t rt]
   (when-not (identical? rt (.-rt ^Cache (.-cache t)))
+    (when (in-transaction/updating?)
+      (in-transaction/refuse! "Another store"))
     (throw (IllegalStateException. "All operations in a d/dosync must use the same store."))))
 
 (defn- visible

@@ -122,16 +122,21 @@
       (start-sweeping! rt (if collected? finalizers-ms sweep-ms)))))
 
 (defn handover
-  "A handover of what the future `source` yields. `description` has its `:kind`, :queue or :lock, and `:name`.
-  `(release! value)` must not block, and returns nil if the value is no longer held."
-  ^Handover [rt source description release!]
-  (Handover. source
-             (reify Handover$Owner
-               (watch [_ handover]
-                 (.put (watched rt) handover description)
-                 (start-sweeping! rt sweep-ms))
-               (unwatch [_ handover] (.remove (watched rt) handover))
-               (release [_ value] (some? (release! value)))
-               (graceNanos [_] (if (= :lock (:kind description)) (grace-left (registry rt)) 0))
-               (execute [_ task] (runner/later! 0 #(.run task))))
-             (= :lock (:kind description))))
+  "A handover of what the future `source` yields. `description` has its `:kind`, :queue or :lock, and `:name`, and
+  optionally `:received!`, which is called with the value whenever the calling thread reads it. `(release! value)` must
+  not block, and returns nil if the value is no longer held."
+  ^Handover [rt source {:keys [kind received!] :as description} release!]
+  (let [caller (Thread/currentThread)]
+    (Handover. source
+               (reify Handover$Owner
+                 (watch [_ handover]
+                   (.put (watched rt) handover description)
+                   (start-sweeping! rt sweep-ms))
+                 (unwatch [_ handover] (.remove (watched rt) handover))
+                 (release [_ value] (some? (release! value)))
+                 (received [_ value]
+                   (when (and received! (identical? caller (Thread/currentThread)))
+                     (received! value)))
+                 (graceNanos [_] (if (= :lock kind) (grace-left (registry rt)) 0))
+                 (execute [_ task] (runner/later! 0 #(.run task))))
+               (= :lock kind))))

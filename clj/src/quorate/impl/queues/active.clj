@@ -13,6 +13,11 @@
   (or (lookup rt id)
       (get (swap! (:queues rt) update id #(or % (create))) id)))
 
+(defn update!
+  "Replaces the entry for `id`, or nil, with `(f entry)` and returns that. Nil removes it."
+  [rt id f]
+  (get (swap! (:queues rt) #(if-let [entry (f (get % id))] (assoc % id entry) (dissoc % id))) id))
+
 (defn remove! [rt id]
   (swap! (:queues rt) dissoc id)
   nil)

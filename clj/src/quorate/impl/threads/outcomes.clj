@@ -2,7 +2,8 @@
   "Waits for work that a handler has returned instead of finishing it."
   (:require [quorate.impl.optional :as optional])
   (:import (clojure.core Eduction)
-           (clojure.lang Cons IDeref IPending LazySeq)
+           (clojure.lang Cons IDeref IPending LazySeq PersistentHashSet)
+           (java.util List)
            (java.util.concurrent CompletionStage ExecutionException Future)
            (quorate.impl Runner)))
 
@@ -31,16 +32,24 @@
   (let [x ((optional/resolve-var 'clojure.core.async/<!!) channel)]
     (if (instance? Throwable x) (throw x) x)))
 
+(defn- elements?
+  "Other seqs, such as those of `range` and `cycle`, may be endless. A map or a shared set is a result, and not work."
+  [x]
+  (if (seq? x)
+    (or (instance? LazySeq x) (instance? Cons x) (list? x))
+    (or (instance? List x) (instance? PersistentHashSet x) (instance? Eduction x))))
+
 (defn await!
   "Waits for `result` if it is a future, promise or channel, and realizes it if it is a lazy sequence; then likewise for
-  what that yields. Throws the failure of a future, or an exception that a channel delivers."
+  what that yields, and for the elements of a vector, list or set. Throws the failure of a future, or an exception that
+  a channel delivers."
   [result]
   (cond
     (nil? result)                      nil
     (instance? CompletionStage result) (recur (value-of (.toCompletableFuture ^CompletionStage result)))
     (instance? Future result)          (recur (value-of result))
 
-    (or (instance? LazySeq result) (instance? Cons result) (instance? Eduction result))
+    (elements? result)
     ;; Collected first, so that futures run at the same time.
     (run! await! (into [] (filter (fn [x]
                                     (when (Thread/interrupted)

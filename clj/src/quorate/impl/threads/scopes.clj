@@ -37,7 +37,8 @@
 
 (defn- explained [failure]
   (if (instance? ExceptionInfo failure)
-    (ex-info (str "A write that this thread did not wait for has failed. " (ex-message failure))
+    (ex-info (str "A write has failed unnoticed. " (ex-message failure)
+                  " To ignore that, add exceptionally to the write itself; one on allOf does not count.")
              (ex-data failure) failure)
     failure))
 

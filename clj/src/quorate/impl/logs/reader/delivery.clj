@@ -127,6 +127,9 @@
 (defn begin!
   "Prepares for a new traversal."
   [reader]
+  ;; The entry at which the last one stopped counts as handled, but not before its writes have succeeded.
+  (when-not (:strict? reader)
+    (handled! reader))
   (forget-writes! reader)
   (when-let [lease @(:lease reader)]
     (when-not (resolve-doubt! reader lease)

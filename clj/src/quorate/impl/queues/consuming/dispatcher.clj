@@ -460,7 +460,8 @@
   (let [out        (Answer/claim)
         ;; Workers never abandon a wait.
         handover   (when-not (:on-lost opts)
-                     (claims/handover (:rt queue) out {:kind :queue, :name (:name queue)} #(job/finish! % job/release)))
+                     (claims/handover (:rt queue) out {:kind :queue, :name (:name queue), :received! job/taken-here!}
+                                      #(job/finish! % job/release)))
         taker      {:out out, :handover handover, :queue queue, :opts opts
                     :found-empty (when timeout-ms (CompletableFuture.))}
         dispatcher (doto (enqueue! queue taker) poll!)]

@@ -15,6 +15,7 @@
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.printing :as printing]
             [quorate.impl.queues.consuming.reasons :as reasons]
+            [quorate.impl.queues.consuming.takers :as takers]
             [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.queues.storage.layout :as layout]
             [quorate.impl.queues.storage.ops :as ops]
@@ -43,7 +44,8 @@
 ;;     :aborted?   its worker is closing
 ;;     :undecodable?   decoding its own value failed
 ;;     :timer      the visibility timeout
-;;     :scope      has the writes that a worker's handler began
+;;     :scope      has the writes that a worker's handler began, or the thread that took it
+;;     :let-go     see `takers/hold!`
 ;;     :on-lost    a worker's callback, `(fn [job error])`
 ;;     :outlast-outage?   its worker keeps it while the session is in doubt, unless it asks `held?`
 
@@ -73,7 +75,7 @@
 (def ^:private closed-reason "The job was closed unfinished on its last attempt.")
 
 (def closed
-  {:kind :retry, :ms 0, :reason (codec/encode closed-reason)})
+  {:kind :retry, :ms nil, :reason (codec/encode closed-reason)})
 
 (def failed
   "A retry that needs no code of the program, and no memory, to be described."
@@ -126,10 +128,13 @@
   [job]
   (let [[before] (swap-vals! (state job) #(cond-> % (= :held (:phase %)) (assoc :phase :ending)))]
     (when (= :held (:phase before))
+      (force (:let-go before))
       before)))
 
 (defn- end! [job phase]
-  (some-> (:timer (swap! (state job) assoc :phase phase)) future-cancel)
+  (let [{:keys [timer let-go]} (swap! (state job) assoc :phase phase)]
+    (some-> timer future-cancel)
+    (force let-go))
   (when-let [forget! (:forget! (:inside job))]
     (forget! job)))
 
@@ -229,8 +234,16 @@
   [job scope]
   (swap! (state job) assoc :scope scope))
 
+(defn taken-here!
+  "Like [[handled-in!]], for the thread that has taken `job` itself. Idempotent."
+  [job]
+  (when-not (:scope @(state job))
+    (let [{:keys [phase let-go]} (swap! (state job) merge (takers/hold! (runtime job)))]
+      (when-not (= :held phase)
+        (force let-go)))))
+
 (defn check-writes!
-  "Throws if the worker of `job` is this thread, and a write that its handler began fails unnoticed."
+  "Throws if this thread works on `job`, and a write that it began for it fails unnoticed."
   [job]
   (scopes/check! (:scope @(state job))))
 
@@ -366,7 +379,9 @@
   Closeable
   (close [this]
     (transaction/check-outside "Closing a job")
-    (finish! this closed)
+    ;; A worker settles its job by the handler's outcome.
+    (when-not (:on-lost @(state this))
+      (finish! this closed))
     nil))
 
 (printing/print-as! Job (fn [{:keys [id attempt] :as job}]

@@ -186,7 +186,8 @@
   ^Answer [queues opts]
   (let [selector (open queues (:weights opts) nil)
         out      (Answer/claim)
-        handover (claims/handover (:rt selector) out {:kind :queue, :name (mapv :name queues)}
+        handover (claims/handover (:rt selector) out
+                                  {:kind :queue, :name (mapv :name queues), :received! job/taken-here!}
                                   #(job/finish! % job/release))]
     (futures/on-complete! out (fn [_ _] (close! selector)))
     (take! selector out opts)
