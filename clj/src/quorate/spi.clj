@@ -53,6 +53,11 @@
 
 ;; --- any node
 
+(defn last-resort?
+  "Whether `node` has lost its log and its leader, so that only a backup of its memory can save its data."
+  [node]
+  (backups/last-resort? (runtime node)))
+
 (defn partitioned?
   "Whether `node` belongs to a partitioned store."
   [node]

@@ -75,7 +75,8 @@ pub type Keeper<'a> = &'a mut dyn FnMut(&Committed, Rope) -> Outcome;
 /// Stands for an outcome that there was no memory to keep.
 pub fn no_result() -> Failure {
     let message = "The command was executed, but its result was dropped, because too many large results were waiting. \
-                   Read the data to see its effect, and keep fewer commands with large results in flight.";
+                   Its conditions may not have held. Read the data to see its effect, and keep fewer commands with \
+                   large results in flight.";
     Failure::new(Code::NoResult, message)
 }
 

@@ -5,6 +5,9 @@
 
 use bytes::Bytes;
 
+use crate::error::{Code, Failure};
+use crate::machine::no_result;
+
 /// From this size on, a value is worth sharing and an outcome worth counting.
 pub const LARGE_BYTES: usize = 512;
 
@@ -15,9 +18,21 @@ pub struct Rope {
     pub frame: Bytes,
     /// Each with its offset in `frame`, ascending.
     pub values: Vec<(usize, Bytes)>,
+    /// Its command changed nothing, as when a condition has failed.
+    pub had_no_effect: bool,
 }
 
 impl Rope {
+    /// What its caller is told if there is no memory to keep it.
+    pub fn dropped(&self) -> Failure {
+        if !self.had_no_effect {
+            return no_result();
+        }
+        let message = "Nothing was written, because a condition did not hold, and too many large results were waiting \
+                       to return the current value. Try again, with fewer such writes in flight.";
+        Failure::new(Code::Overloaded, message)
+    }
+
     /// Its length once it is contiguous.
     pub fn size(&self) -> usize {
         self.frame.len() + self.values.iter().map(|(_, value)| value.len()).sum::<usize>()
@@ -47,6 +62,6 @@ impl Rope {
 
 impl From<Bytes> for Rope {
     fn from(frame: Bytes) -> Rope {
-        Rope { frame, values: Vec::new() }
+        Rope { frame, ..Rope::default() }
     }
 }

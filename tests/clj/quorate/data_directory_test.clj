@@ -5,7 +5,9 @@
             [quorate.backup :as backup]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.kv :as kv]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.ring :as ring]
+            [quorate.spi :as spi])
   (:import (java.io Closeable)))
 
 (set! *warn-on-reflection* true)
@@ -50,3 +52,23 @@
             (backup/restore! saved restored)
             (with-open [^Closeable node (open (assoc config :log-directory restored))]
               (is (eventually 20 #(= 2 (read node)))))))))))
+
+;; No server could pass the barrier of the backup that its own message recommended.
+(deftest a-cluster-that-loses-every-directory-can-be-saved
+  (clusters/with-directory
+    (fn [root]
+      (let [[lost saved restored] (map #(io/file root %) ["lost" "backup" "restored"])
+            open                  #(kv/open (assoc % :log-directory (io/file lost (:this-server %))))]
+        (clusters/with-nodes ["a" "b"] open kv/close
+          (fn [{node "a"}]
+            (kv/put!! node :k 1)
+            (clusters/delete-tree lost)
+            (eventually #(spi/last-resort? node))
+            (is (:disputed? (backup/save! node saved)))
+            (let [handler (ring/handler node {:allow-local? true})]
+              (is (= 200 (:status (handler {:request-method :get, :uri "/_backup", :remote-addr "127.0.0.1"
+                                            :headers {"host" "localhost"}})))))))
+        (backup/restore! saved restored)
+        (with-open [^Closeable node (kv/open {:this-server "a", :servers ["a"], :log-directory restored
+                                              :log-bytes clusters/log-bytes})]
+          (is (= 1 (:value (kv/get!! node :k {:timeout-ms 60000})))))))))

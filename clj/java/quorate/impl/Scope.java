@@ -77,6 +77,16 @@ public final class Scope {
         return fences;
     }
 
+    /** Waits for the writes of this thread's scopes that have a fence. Their failures stay for {@link #await}. */
+    public static void awaitFenced() throws InterruptedException {
+        List<Scope> open = OPEN.get();
+        for (Scope scope : open == null ? List.<Scope>of() : List.copyOf(open)) {
+            if (scope.fence != null) {
+                scope.drain();
+            }
+        }
+    }
+
     /** True if this thread opened the scope. */
     public boolean isOwn() {
         return thread == Thread.currentThread();
@@ -104,6 +114,13 @@ public final class Scope {
         }
     }
 
+    private void drain() throws InterruptedException {
+        // A waiting thread may run a stage of the program, which may begin another write.
+        for (retire(); !pending.isEmpty(); retire()) {
+            pending.peek().awaitUnasked();
+        }
+    }
+
     /**
      * Waits for the writes so far. Returns the first failure that the program has not asked for, or null. On another
      * thread, it returns null at once.
@@ -112,10 +129,7 @@ public final class Scope {
         if (!isOwn()) {
             return null;
         }
-        // A waiting thread may run a stage of the program, which may begin another write.
-        for (retire(); !pending.isEmpty(); retire()) {
-            pending.peek().awaitUnasked();
-        }
+        drain();
         found = excess;
         for (Answer write : failed) {
             Throwable failure = write.unaskedFailure();

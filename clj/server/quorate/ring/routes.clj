@@ -150,7 +150,7 @@
               [:get "/_progress" :admin compaction/progress "getProgress" "Poll a running compaction or backup"
                {:query :none, :returns (ok :Progress)}]
               [:get "/_backup" :admin backups/download "downloadBackup" "Download a backup"
-               {:query   :own, :errors [409]
+               {:query   :own, :errors [409], :offline :rescue
                 :returns {200 ["The backup" :bytes "Content-Disposition" "Backup-Id" "Backup-Disputed"]}}]
               [:post "/_backup" :admin backups/record! "recordBackup" "Confirm that a backup has been stored"
                {:takes [:backup/id], :errors [409]}]

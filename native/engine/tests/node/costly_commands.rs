@@ -186,7 +186,7 @@ async fn submit_as_client(fleet: &Fleet, bodies: &[Bytes]) {
     let answered = Cell::new(0);
     let write = async |body: &Bytes| match client.write(body.clone(), LONG * 10).await {
         Ok(answer) => answered.set(answered.get() + usize::from(answer.len() > VALUE_BYTES)),
-        Err(failure) => assert_eq!(failure.code, Code::NoResult, "{failure}"),
+        Err(failure) => assert!(matches!(failure.code, Code::NoResult | Code::Overloaded), "{failure}"),
     };
     join_all(bodies.iter().map(write)).await;
     assert!((100..COMMANDS).contains(&answered.get()), "{} results", answered.get());

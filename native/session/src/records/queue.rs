@@ -346,7 +346,11 @@ mod tests {
 
     #[test]
     fn a_record_with_a_tail_is_polled_whole_and_in_its_turn() {
-        let tail = |ticket: u8| Rope { frame: vec![ticket; 2].into(), values: vec![(1, vec![ticket; 98].into())] };
+        let tail = |ticket: u8| Rope {
+            frame: vec![ticket; 2].into(),
+            values: vec![(1, vec![ticket; 98].into())],
+            ..Rope::default()
+        };
         let expected = [answer(1, 100), answer(2, 5), answer(3, 100), answer(4, 100), answer(5, 5)].concat();
         for room in [114, 150, 250, 1_000] {
             let queue = RecordQueue::new(9);

@@ -159,7 +159,9 @@
           (is (= [:closed error []] [role failed (kv/watches client)]))
           (doseq [f [#(kv/put!! client :k 1) #(kv/get!! client :k) #(swap! counter inc) #(l/acquire!! client :other)
                      #(kv/watch! client :k nil identity)]]
-            (is (= [error problem true] ((juxt :error :message :closed?) (failure (f))))))
+            (let [failed (failure (f))]
+              (is (= [error true] ((juxt :error :closed?) failed)))
+              (is (str/ends-with? (:message failed) problem))))
           (is (eventually 120 #(empty? (threads-of "doomed"))))
           (is (= [problem] (map (comp ex-message :error) (filter #(= :client-failed (:where %)) @reports))))
           (is (= :failed (peek @causes)))

@@ -41,7 +41,7 @@
            thrown)))
 
 (defn- offline-purpose
-  "Why `request` should work without a quorum: `:diagnosis`, `:local-read`, or nil."
+  "Why `request` should work without a quorum: `:diagnosis`, `:local-read`, `:rescue`, or nil."
   [{{:keys [offline]} :route, :keys [query-string]}]
   (when (or (not= :local-read offline)
             (= ["consistency=local"] (re-seq #"(?<![^&])consistency=[^&]*" (or query-string ""))))

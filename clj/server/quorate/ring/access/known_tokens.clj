@@ -85,6 +85,7 @@
           (fn [grants]
             (when (or (and diagnosis? (seq grants))
                       (and (or diagnosis? assume-no-tokens?) (empty? grants) (not (joining? known status)))
+                      (and (= :rescue purpose) (spi/last-resort? store) (not (joining? known status)))
                       ;; The data must be no newer than the tokens, but partitions have logs of their own.
                       (and (= :local-read purpose) (voter? status) (zero? (long (or apply-lag 0)))
                            (not (spi/partitioned? store))))

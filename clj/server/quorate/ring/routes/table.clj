@@ -9,7 +9,8 @@
   Access
     :subject      `(subject request)` is the raw key, prefix or `[kind name]` to which the token needs the right.
                   Otherwise, and for typed keys, `:check` or the handler must check that
-    :offline      why it works without a quorum: `:diagnosis`, or `:local-read` if the query asks for one
+    :offline      why it works without a quorum: `:diagnosis`, `:local-read` if the query asks for one, or `:rescue`
+                  if the server has lost its log
     :views        what `?keys=` selects, see `quorate.ring.store.views`
     :any-node?    a node with its own state machine has it too
     :starting     until the store is open: `:serve`, `:refuse` (the default), or `:refuse-path`, where the 503 also
@@ -62,7 +63,7 @@
                   :body :reads-body? :open :quick? :probe? :timed? :long-poll? :events? :data? :tag :returns
                   :errors]
                  (repeat any?))
-         {:offline  #{:diagnosis :local-read}
+         {:offline  #{:diagnosis :local-read :rescue}
           :views    #{:keys :names :rights}
           :starting #{:serve :refuse :refuse-path}
           :query    #{:listed :none :own}}))

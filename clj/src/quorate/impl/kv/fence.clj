@@ -6,6 +6,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.scopes :as scopes]))
 
@@ -18,10 +19,15 @@
   (or (::grants fence) [fence]))
 
 (defn of
-  "The fence for a write of this thread to the store `rt` with `grant`, or nil. `grant` may be nil."
+  "The fence for a write of this thread to the store `rt` with `grant`, or nil. `grant` may be nil.
+
+  With partitions, a thread's lock turns its writes into cross-partition commits, which would overtake and block each
+  other. So each first waits for the earlier ones."
   [rt grant]
   (if-let [holds (scopes/holds rt)]
-    {::grants (into [] (distinct) (cond->> (map :grant holds) grant (cons grant)))}
+    (do (when (partitions/partitioned? rt)
+          (scopes/await-fenced!))
+        {::grants (into [] (distinct) (cond->> (map :grant holds) grant (cons grant)))})
     grant))
 
 (defn with-holds

@@ -10,7 +10,8 @@
             [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.node.snapshots :as snapshots])
+            [quorate.impl.node.snapshots :as snapshots]
+            [quorate.impl.per-node :refer [defstate]])
   (:import (clojure.lang ExceptionInfo)
            (java.io File)
            (java.nio ByteBuffer)
@@ -22,6 +23,21 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private attempts-max "Maximum attempts to open the newest snapshot." 8)
+
+(defstate ^:private log-deleted?
+  "An atom of whether the engine has reported that."
+  [_]
+  (atom false))
+
+(defn log-deleted!
+  "Notes that the log of `rt` was deleted while it ran."
+  [rt]
+  (reset! (log-deleted? rt) true))
+
+(defn last-resort?
+  "True if `rt` has lost its log and has no leader. It will never pass a barrier again, but may hold the last copy."
+  [rt]
+  (and @(log-deleted? rt) (nil? (:leader (node/status rt)))))
 
 (defn- open-newest
   "Opens the newest snapshot, retrying if it is replaced concurrently."
@@ -79,9 +95,10 @@
 
 (defn- disputed?
   "Whether the state of `rt`, or of one of its groups, differs from other members'. The engine refuses the backup if a
-  majority shows that it is wrong. Otherwise no server has a better one."
+  majority shows that it is wrong. Otherwise no server has a better one. A [[last-resort?]] may be behind the others."
   [rt]
-  (boolean (some listed-as-diverged? (cons rt (map :quorate.raft/runtime (vals @(:groups rt)))))))
+  (boolean (some (some-fn listed-as-diverged? last-resort?)
+                 (cons rt (map :quorate.raft/runtime (vals @(:groups rt)))))))
 
 (defn- open-snapshot! [rt timeout-ms]
   (let [from-engine  #(node/request! rt abi/kind-backup :backup (byte-array [1]) (node/check-timeout timeout-ms)
@@ -90,7 +107,7 @@
                                     (fn [index] {:index index, :channel (open-newest rt)}))]
     (if (partitions/partitioned? rt)
       (from-engine)
-      (-> (node/barrier! rt {:timeout-ms timeout-ms})
+      (-> (if (last-resort? rt) (futures/done nil) (node/barrier! rt {:timeout-ms timeout-ms}))
           ;; The engine streams the backup if there are named groups, or if the disk has no room for a snapshot.
           (futures/then (fn [_] (from-engine)))
           (futures/then #(or % (own-snapshot)))

@@ -14,6 +14,7 @@
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
+            [quorate.impl.node.backups :as backups]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.leading :as leading]
             [quorate.impl.node.loading :as loading]
@@ -133,8 +134,10 @@
   [rt {:keys [problem message]}]
   (loading/doubt! rt)
   (queries/problem! rt)
-  (when (= :stuck problem)
-    (log-stack! rt))
+  (case problem
+    :stuck       (log-stack! rt)
+    :log-deleted (backups/log-deleted! rt)
+    nil)
   (report/notify! rt problem (errors/error :raft/unavailable message {:problem problem}) nil))
 
 (defn- caught-up! [{:keys [config watches] :as rt}]

@@ -26,6 +26,11 @@
   (when-let [all (Scope/fences)]
     (not-empty (filterv #(identical? rt (:rt %)) all))))
 
+(defn await-fenced!
+  "Waits uninterruptibly for the writes that this thread has begun under a lock."
+  []
+  (interrupts/uninterrupted #(Scope/awaitFenced)))
+
 (defn under
   "Calls `f` with the [[holds]] of another thread."
   [holds f]

@@ -163,6 +163,10 @@ async fn take_current(group: &Arc<Core>) -> Result<Part, Failure> {
 }
 
 async fn catch_up(group: &Arc<Core>) -> Result<(), Failure> {
+    // Its memory may be the last copy, and it will never have a leader again.
+    if group.is_log_deleted() && group.leadership.borrow().leader.is_none() {
+        return Ok(());
+    }
     reads::patient_barrier(group, ReadPolicy::ReadIndex, group.call_timeout()).await?;
     // Until then, its state may not be the cluster's.
     group.waits_to_start().map_or(Ok(()), |reason| Err(Failure::new(Code::Unavailable, reason)))

@@ -54,7 +54,7 @@ pub async fn check(core: &Core) -> bool {
 fn report(core: &Core) {
     let message = format!(
         "The log in {} was deleted or moved while this server was running, so it accepts no more writes. If no other \
-         server has the data, do not stop this one: first save it with \"quorate backup\" or backup/save!, then \
+         server has its own, do not stop this one: first save it with \"quorate backup\" or backup/save!, then \
          restore that into an empty directory. Otherwise stop it, delete what is left of its data directory, and \
          start it again.",
         core.config.data_dir.display()

@@ -39,11 +39,12 @@ impl<'a> Outcomes<'a> {
     /// The buffer never grows, so an outcome that is kept holds little memory besides its own.
     fn add(&mut self, command: &Committed, outcome: &TxnOutcome) -> Outcome {
         let (frame, values) = outcome.encode_sharing();
-        if !values.is_empty() {
-            return (self.keep)(command, Rope { frame: frame.into(), values });
+        if !values.is_empty() || frame.len() >= LARGE_BYTES {
+            let had_no_effect = outcome.failed.is_some() && outcome.results.is_empty();
+            return (self.keep)(command, Rope { frame: frame.into(), values, had_no_effect });
         }
-        if frame.len() >= LARGE_BYTES.min(self.small.capacity() + 1) {
-            return self.add_encoded(command, frame.into());
+        if frame.len() > self.small.capacity() {
+            return Ok(frame.into());
         }
         self.small.extend_from_slice(&frame);
         Ok(self.small.split().freeze())

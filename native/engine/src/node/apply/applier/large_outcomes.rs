@@ -1,6 +1,6 @@
 //! Decides about each large outcome as soon as the machine has made it, so that a round's outcomes fit into memory
 //! whatever its commands are. One that nobody can ask this replica for is dropped; one that does not fit becomes
-//! [`no_result`]. Neither changes the effect of its command.
+//! [`Rope::dropped`]. Neither changes the effect of its command.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use quorate_base::error::Failure;
 use quorate_base::limits::KEPT_OUTCOME_BYTES_MAX;
-use quorate_base::machine::{Committed, Outcome, no_result};
+use quorate_base::machine::{Committed, Outcome};
 use quorate_base::memory;
 use quorate_base::rope::Rope;
 
@@ -70,12 +71,12 @@ impl<'a> LargeOutcomes<'a> {
         if command.id.is_client() {
             self.clients.hold(&command.id, outcome);
         } else if command.local {
-            let outcome = self.count(outcome).ok_or_else(no_result)?;
+            let outcome = self.count(outcome)?;
             self.local.insert(command.id.sequence, outcome);
         } else if self.books.placed.users.ids.contains(&command.id.node) {
             let bytes = self.users.entry(command.id.node).or_default();
             if *bytes + outcome.size() > KEPT_OUTCOME_BYTES_MAX {
-                return Err(no_result());
+                return Err(outcome.dropped());
             }
             *bytes += outcome.size();
             return Ok(outcome.join());
@@ -88,18 +89,18 @@ impl<'a> LargeOutcomes<'a> {
         self.local
     }
 
-    fn count(&mut self, Rope { frame, mut values }: Rope) -> Option<Rope> {
+    fn count(&mut self, mut rope: Rope) -> Result<Rope, Failure> {
         let identity = |value: &Bytes| (value.as_ptr().addr(), value.len());
-        let new = values.iter().filter(|(_, value)| !self.values.contains_key(&identity(value)));
-        if !self.untaken.has_room(frame.len() + new.map(|(_, value)| value.len()).sum::<usize>()) {
-            return None;
+        let new = rope.values.iter().filter(|(_, value)| !self.values.contains_key(&identity(value)));
+        if !self.untaken.has_room(rope.frame.len() + new.map(|(_, value)| value.len()).sum::<usize>()) {
+            return Err(rope.dropped());
         }
-        for (_, value) in &mut values {
+        for (_, value) in &mut rope.values {
             *value = match self.values.entry(identity(value)) {
                 Entry::Occupied(known) => known.get().clone(),
                 Entry::Vacant(place) => place.insert(self.untaken.count(value)).clone(),
             };
         }
-        Some(Rope { frame: self.untaken.count(&frame), values })
+        Ok(Rope { frame: self.untaken.count(&rope.frame), ..rope })
     }
 }

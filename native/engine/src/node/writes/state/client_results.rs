@@ -121,7 +121,15 @@ impl ClientResults {
     /// Lookups find it after [`ClientResults::fill`] for the same command.
     pub fn hold(&self, id: &CommandId, outcome: Rope) {
         let mut table = self.table.lock();
-        table.change(id, |client| client.store(id.sequence, outcome.size(), true, || Ok(outcome.join())));
+        table.change(id, |client| {
+            let bytes = outcome.size();
+            client.store(
+                id.sequence,
+                bytes,
+                true,
+                |fits| if fits { Ok(outcome.join()) } else { Err(outcome.dropped()) },
+            );
+        });
         table.evict();
     }
 
@@ -250,11 +258,11 @@ impl Client {
     }
 
     fn fill(&mut self, sequence: u64, outcome: Outcome) {
-        self.store(sequence, size(&outcome), false, || outcome);
+        self.store(sequence, size(&outcome), false, |fits| if fits { outcome } else { Err(no_result()) });
     }
 
-    /// A command's first outcome stays. It has so many `bytes`, and is made only if it fits.
-    fn store(&mut self, sequence: u64, bytes: usize, is_held: bool, outcome: impl FnOnce() -> Outcome) {
+    /// A command's first outcome stays. It has so many `bytes`, and `outcome` is told whether they fit.
+    fn store(&mut self, sequence: u64, bytes: usize, is_held: bool, outcome: impl FnOnce(bool) -> Outcome) {
         let Some(slot) = self.position(sequence).map(|at| &mut self.slots[at]) else { return };
         if slot.outcome.is_some() {
             slot.is_held &= is_held;
@@ -263,7 +271,7 @@ impl Client {
         let limit = CLIENT_BYTES_MAX.min(memory::for_results() / 2);
         // An error would take as much as a small result, and the number of slots bounds those.
         let fits = bytes < LARGE_BYTES || (self.bytes + bytes <= limit && bytes <= KEPT_OUTCOME_BYTES_MAX);
-        let outcome = if fits { outcome() } else { Err(no_result()) };
+        let outcome = outcome(fits);
         self.bytes += size(&outcome);
         slot.outcome = Some(outcome);
         slot.is_held = is_held;
@@ -296,6 +304,7 @@ fn size(outcome: &Outcome) -> usize {
 mod tests {
     use bytes::Bytes;
     use quorate_base::command::Command;
+    use quorate_base::error::Code;
     use quorate_base::registrations::Control;
 
     use super::*;
@@ -337,10 +346,24 @@ mod tests {
     fn a_held_result_shows_only_with_its_round() {
         let results = ClientResults::default();
         let id = first_command(&results, &mut Registrations::default(), 5);
-        results.hold(&id, Rope { frame: "<>".into(), values: vec![(1, "value".into())] });
+        results.hold(&id, Rope { frame: "<>".into(), values: vec![(1, "value".into())], ..Rope::default() });
         assert_eq!(results.lookup(5, id.incarnation, &[1]), Lookup::Applied(Vec::new()));
         results.fill(vec![(id, Ok(Bytes::new()))]);
         assert_eq!(results.lookup(5, id.incarnation, &[1]), Lookup::Applied(vec![(1, 5, Ok("<value>".into()))]));
+    }
+
+    /// "Executed, do not retry" made callers drop updates that had written nothing.
+    #[test]
+    fn a_dropped_result_says_whether_its_command_had_an_effect() {
+        for (had_no_effect, code) in [(true, Code::Overloaded), (false, Code::NoResult)] {
+            let results = ClientResults::default();
+            let id = first_command(&results, &mut Registrations::default(), 5);
+            let values = vec![(0, vec![0; KEPT_OUTCOME_BYTES_MAX + 1].into())];
+            results.hold(&id, Rope { frame: Bytes::new(), values, had_no_effect });
+            results.fill(vec![(id, Ok(Bytes::new()))]);
+            let Lookup::Applied(executed) = results.lookup(5, id.incarnation, &[1]) else { panic!("not applied") };
+            assert_eq!(executed[0].2.as_ref().map_err(|failure| failure.code), Err(code));
+        }
     }
 
     #[test]
