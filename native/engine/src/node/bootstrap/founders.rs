@@ -18,6 +18,10 @@ pub fn needs_all(core: &Core) -> bool {
 /// only itself, and would otherwise found a second copy of a group that the others already have.
 pub fn with_voters(node: &Core) -> NodeConfig {
     let mut config = NodeConfig::clone(&node.config);
+    // Such a node has grown over the host's transport, and cannot list others.
+    if config.address().is_empty() {
+        return config;
+    }
     let membership = node.applier.membership();
     for voter in membership.voter_ids().filter_map(|id| membership.get_node(&id)) {
         config.servers.entry(voter.name.clone()).or_insert_with(|| voter.address.clone());
