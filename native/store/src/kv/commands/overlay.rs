@@ -1,6 +1,9 @@
 //! The effects of one `apply` call before they become visible: each command sees those before it.
 
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeSet;
 use std::collections::hash_map::Entry as Place;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -33,6 +36,8 @@ const LOADED_BYTES_MAX: usize = 8 << 20;
 const REUSED_SLOTS_MAX: usize = 2_048;
 /// About what each of those takes.
 const ITEM_BYTES: usize = 400;
+/// So many scans of one call look at every slot. Sorting the slots costs about as much.
+const UNSORTED_SCANS_MAX: usize = 32;
 
 /// A layer on top of everything else, for the duration of one `apply` call.
 pub struct Overlay<'a> {
@@ -44,6 +49,9 @@ pub struct Overlay<'a> {
     /// An intent is being applied. It must not be refused because its session has ended since it was prepared.
     pub finishing: bool,
     slots: HashMap<SharedBytes, Slot>,
+    /// The keys of all slots, and perhaps of former ones. Only a call with many scans keeps them.
+    sorted: OnceCell<BTreeSet<SharedBytes>>,
+    scans: Cell<usize>,
     /// The size of the values that were read since the last release.
     loaded: usize,
     /// Only the changes, until the end.
@@ -104,6 +112,8 @@ impl<'a> Overlay<'a> {
             coordination,
             finishing: false,
             slots,
+            sorted: OnceCell::new(),
+            scans: Cell::new(0),
             loaded: 0,
             effects,
             former,
@@ -231,6 +241,9 @@ impl<'a> Overlay<'a> {
         let released = || Earlier::Released { fingerprint, bytes: bytes as usize };
         let stored = Record { create, modified: revision, value }.store(&mut self.value_scratch);
         place.insert(Slot { before: released(), now: Some(stored.clone()), changed: true });
+        if let Some(sorted) = self.sorted.get_mut() {
+            sorted.insert(full.clone());
+        }
         self.check_changeable(key);
         self.former.push((full.clone(), released()));
         self.effects.changes.push(Change { revision, key: full, stored: Some(stored) });
@@ -315,12 +328,22 @@ impl<'a> Overlay<'a> {
         to: &[u8],
         read: impl FnOnce(Merged<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let within = |key: &SharedBytes| from <= key.as_ref() && key.as_ref() < to;
-        let own = self.slots.iter().filter(|(key, slot)| slot.changed && within(key));
-        let own: Slots = own.map(|(key, slot)| (key, &slot.now)).collect();
+        let own = self.changed_within(from, to);
         let visible = self.shared.visible.read();
         let layers = std::iter::once(&own).chain(visible.layers.slots());
         read(Merged::over(layers, visible.applied()?.db.as_ref(), from, to, order))
+    }
+
+    fn changed_within(&self, from: &[u8], to: &[u8]) -> Slots {
+        if self.scans.replace(self.scans.get() + 1) < UNSORTED_SCANS_MAX {
+            let within = |key: &SharedBytes| from <= key.as_ref() && key.as_ref() < to;
+            let own = self.slots.iter().filter(|(key, slot)| slot.changed && within(key));
+            return own.map(|(key, slot)| (key, &slot.now)).collect();
+        }
+        let sorted = self.sorted.get_or_init(|| self.slots.keys().cloned().collect());
+        let keys = sorted.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to.max(from))));
+        let own = keys.filter_map(|key| self.slots.get_key_value(key)).filter(|(_, slot)| slot.changed);
+        own.map(|(key, slot)| (key, &slot.now)).collect()
     }
 
     /// Frees what [`Overlay::first_keys`] has cached for `prefix`.
@@ -518,6 +541,9 @@ impl<'a> Overlay<'a> {
             Place::Occupied(found) => found.into_mut(),
             Place::Vacant(place) => {
                 let before = self.shared.visible.read().applied()?.get(&full)?;
+                if let Some(sorted) = self.sorted.get_mut() {
+                    sorted.insert(full.clone());
+                }
                 self.loaded += before.as_ref().map_or(0, |stored| stored.len());
                 place.insert(Slot { now: before.clone(), before: Earlier::Held(before), changed: false })
             }
