@@ -98,8 +98,8 @@ fn deletes_give_space_back(storage: Storage, tune: fn(&mut NodeConfig)) {
     }
     eventually(node, "a write", || cluster.put("a", "after", "v").is_ok());
     eventually(node, "a compaction", || match block_on(node.compact(LONG * 4)) {
-        // An automatic one is running.
-        Err(failure) if failure.code == Code::Overloaded => false,
+        // An automatic one is running, or the free space has shrunk between its measurement and the snapshot.
+        Err(failure) if failure.code == Code::Overloaded || failure.message.starts_with("A snapshot needs") => false,
         compacted => compacted.map(|_| true).unwrap(),
     });
     cluster.stop("a");
