@@ -141,8 +141,8 @@
             two        (d/atom store [i 2])
             seen       (promise)
             [p source] (ref/inside one)]
-        ;; Unlike a watch, an observer runs synchronously with the change.
-        (cache/observe! p source (fn [_] (deliver seen (d/dosync store [@one @two]))))
+        ;; Unlike a watch, an observer runs synchronously with the change, so it cannot wait for a barrier.
+        (cache/observe! p source (fn [_] (deliver seen (d/dosync [store {:consistency :local}] [@one @two]))))
         (kv/txn!! store {:then [[:put [i 1] 1] [:put [i 2] 1]]})
         (is (= [1 1] (deref seen 20000 nil)))))))
 

@@ -81,10 +81,13 @@
       (is (= [] (remove (set found) (get-in cluster [kind :acknowledged]))) "no acknowledged write is lost")
       (is (apply distinct? found) "no write is doubled")
       (is (apply = replicas)))
-    (is (eventually #(every? (comp #{fixtures/cluster-version} :level raft/status) (vals nodes))))
-    (run! raft/close (vals nodes))
-    (doseq [server (keys nodes)]
-      (is (= fixtures/data-format (fixtures/format-of (io/file directory kind server)))))))
+    ;; A missing member may still run the last release, so it holds the version back.
+    (let [held-back (if (= 2 (count nodes)) 1 0)]
+      (is (eventually #(every? (comp #{(- (long fixtures/cluster-version) held-back)} :level raft/status)
+                               (vals nodes))))
+      (run! raft/close (vals nodes))
+      (doseq [server (keys nodes)]
+        (is (= (- (long fixtures/data-format) held-back) (fixtures/format-of (io/file directory kind server))))))))
 
 (defn- check-opens [archive servers]
   (with-cluster archive

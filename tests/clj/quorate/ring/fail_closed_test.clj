@@ -65,7 +65,8 @@
   (with-open [cluster (qt/cluster 1)]
     (with-redefs [kv-store/tokens       (constantly :unknown)
                   kv-store/tokens-known (fn [_] (CompletableFuture.))]
-      (is (= [] (remove (into diagnostics local-reads)
+      ;; The routes that may work without a quorum have a check of their own, which does not hang here.
+      (is (= [] (remove (into (conj diagnostics "/_backup") local-reads)
                         (open-routes (server (qt/node cluster "a") :command-timeout-ms 100) nil)))))))
 
 (deftest joining-and-restored-servers-ask-for-a-token
