@@ -63,8 +63,8 @@
    :stage-of-write #(do (.thenRun (failing-write!) (fn [])) nil)
    :with-timeout   #(do (.orTimeout (failing-write!) 1 TimeUnit/MINUTES) nil)
    :with-default   #(do (.completeOnTimeout (failing-write!) nil 1 TimeUnit/MINUTES) nil)
-   :combined       #(let [other (kv/put! (store) :other 1)]
-                      (.thenCombine other (failing-write!) vector)
+   :combined       #(let [^CompletableFuture other (kv/put! (store) :other 1)]
+                      (.thenCombine other ^CompletableFuture (failing-write!) vector)
                       (.exceptionally other (fn [_]))
                       nil)
    :commit         #(d/dosync [(store) {:while (doto (l/acquire!! (store) (unique)) (-> l/release! deref))}]

@@ -2,8 +2,7 @@
   "An absent or mistyped value never widens an operation. Every argument and option of every public operation that
   writes, deletes or guards gets nil, an empty value and one of another type. It is refused with nothing changed, or has
   the meaning that its row states. A new operation needs a row in `quorate.misuse`."
-  (:require [clojure.java.io :as io]
-            [clojure.string :as str]
+  (:require [clojure.string :as str]
             [clojure.test :refer [deftest is use-fixtures]]
             [quorate.misuse.check :as check]
             [quorate.misuse.clojure-api :as clojure-api]

@@ -45,7 +45,7 @@
   "Unlike an [[instant]], it may be in any later year: programs write \"never\" that way, and exports carry it."
   [field text]
   (let [time (when (string? text) (any-time text))]
-    (if (some-> time .getEpochSecond pos?) time (instant field text))))
+    (if (and time (pos? (.getEpochSecond ^java.time.Instant time))) time (instant field text))))
 
 (def ^:private unit-seconds
   (into {} (for [[seconds names] {1     ["s" "sec" "secs" "second" "seconds"]
