@@ -64,7 +64,8 @@
    :with-timeout   #(do (.orTimeout (failing-write!) 1 TimeUnit/MINUTES) nil)
    :with-default   #(do (.completeOnTimeout (failing-write!) nil 1 TimeUnit/MINUTES) nil)
    :combined       #(let [^CompletableFuture other (kv/put! (store) :other 1)]
-                      (.thenCombine other ^CompletableFuture (failing-write!) vector)
+                      (.thenCombine other ^CompletableFuture (failing-write!)
+                                    (reify java.util.function.BiFunction (apply [_ one two] [one two])))
                       (.exceptionally other (fn [_]))
                       nil)
    :commit         #(d/dosync [(store) {:while (doto (l/acquire!! (store) (unique)) (-> l/release! deref))}]

@@ -270,7 +270,7 @@ async fn write(raft: &RaftNode, batch: Batch) -> impl Future<Output = Result<(),
     }
 }
 
-/// [`write`] in one step, so that the log never has one of the `batches` without those before it.
+/// [`write()`] in one step, so that the log never has one of the `batches` without those before it.
 async fn write_all(raft: &RaftNode, batches: Vec<Batch>) -> impl Future<Output = Result<(), Failure>> + use<> {
     let accepted = raft.client_write_many(batches, WriteOption::default()).await;
     async move {
